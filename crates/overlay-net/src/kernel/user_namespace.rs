@@ -8,11 +8,12 @@ use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::ops::Range;
+use std::os::fd::{FromRawFd, RawFd};
 
 use libc::{c_int, c_ulong, c_void};
 use nix::errno::Errno;
-use nix::sys::signal::{SigSet, Signal, kill};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::signal::SigSet;
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
 /// Number of ids of one container, which is as many as images expect.
@@ -38,31 +39,39 @@ pub(crate) fn free(taken: &BTreeSet<u32>, id: &str) -> Option<u32> {
 
 /// Makes a network namespace in a new user namespace that has the ids from `first` on. Only for threads that end soon, as it
 /// blocks their signals.
+///
+/// Only a process with one thread can make a user namespace. That process waits for nothing and has no copies of this one's
+/// files, so a daemon that is killed here leaves nobody who holds its locks and ports.
 pub(crate) fn make(first: u32) -> io::Result<File> {
     // The new process shares this one's memory, and must not run its signal handlers.
     SigSet::all().thread_block()?;
     let mut stack = vec![0_u128; STACK / size_of::<u128>()];
-    let mut first = first;
-    let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut first));
+    let mut request = Request { first, network: Err(Errno::ESRCH) };
+    let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut request));
     // When the new process changes its user, the kernel marks the shared memory as not dumpable.
     let dumpable = nix::sys::prctl::get_dumpable()?;
-    // SAFETY: the process is gone before this function returns, and with it all use of the stack and the argument. Until it
-    // has stopped this thread waits, whose thread-local data it shares.
-    let pid = unsafe { libc::clone(own, top.cast(), libc::CLONE_VM, argument.cast()) };
+    let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_VFORK;
+    // SAFETY: the call returns when the process has ended, and with it all use of the stack, of the argument and of this
+    // thread's local data.
+    let pid = unsafe { libc::clone(own, top.cast(), flags, argument.cast()) };
     let owner = Owner { pid: Pid::from_raw(Errno::result(pid)?), dumpable };
-    match waitpid(owner.pid, Some(WaitPidFlag::WUNTRACED | WaitPidFlag::__WALL))? {
-        WaitStatus::Stopped(..) => {}
-        WaitStatus::Exited(_, errno) => return Err(io::Error::from_raw_os_error(errno)),
-        other => return Err(io::Error::other(format!("its first process: {other:?}"))),
-    }
-    let of_process = |name| format!("/proc/{}/{name}", owner.pid);
+    // SAFETY: the process has opened the descriptor among this one's, and nothing else knows of it.
+    let network = unsafe { File::from_raw_fd(request.network?) };
     for map in ["uid_map", "gid_map"] {
-        fs::write(of_process(map), format!("0 {first} {IDS}\n"))?;
+        fs::write(format!("/proc/{}/{map}", owner.pid), format!("0 {first} {IDS}\n"))?;
     }
-    File::open(of_process("ns/net"))
+    Ok(network)
 }
 
-/// The process that holds a new namespace until it is opened.
+/// What [`own`] is told, and what it answers.
+struct Request {
+    first: u32,
+    /// The new network namespace.
+    network: Result<RawFd, Errno>,
+}
+
+/// The process that has made a user namespace, and has ended. Until it is reaped, the namespace's maps are in its folder of
+/// `/proc`.
 struct Owner {
     pid: Pid,
     /// Whether this process was dumpable before.
@@ -71,36 +80,76 @@ struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        // These fail only when the process is gone already.
-        let _ = kill(self.pid, Signal::SIGKILL);
+        // This fails only when the process is reaped already.
         let _ = waitpid(self.pid, Some(WaitPidFlag::__WALL));
         let _ = nix::sys::prctl::set_dumpable(self.dumpable);
     }
 }
 
 /// Makes the namespaces as the user who is the container's root, so that the kernel's limits for each user (inotify instances,
-/// namespaces) apply to each container. Stops when that is done, and exits with the error number otherwise.
-extern "C" fn own(first: *mut c_void) -> c_int {
-    // SAFETY: the caller passes a number that outlives this process; all else are plain numbers.
+/// namespaces) apply to each container.
+extern "C" fn own(request: *mut c_void) -> c_int {
+    // SAFETY: the caller passes a request that it does not touch until this process has ended; all else are plain numbers and
+    // a constant text.
     unsafe {
-        let first = *first.cast::<u32>();
+        let request = &mut *request.cast::<Request>();
+        let first = request.first;
         let done = libc::prctl(libc::PR_SET_SECUREBITS, KEEP_CAPABILITIES) == 0
             && libc::syscall(libc::SYS_setresgid, first, first, first) == 0
             && libc::syscall(libc::SYS_setresuid, first, first, first) == 0
             && libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) == 0;
-        if !done {
-            libc::_exit(*libc::__errno_location());
-        }
-        libc::kill(libc::getpid(), libc::SIGSTOP);
-        loop {
-            libc::pause();
-        }
+        request.network = if done {
+            let flags = libc::O_RDONLY | libc::O_CLOEXEC;
+            Errno::result(libc::open(c"/proc/self/ns/net".as_ptr(), flags))
+        } else {
+            Err(Errno::last())
+        };
+        libc::_exit(0)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::os::unix::net::UnixStream;
+    use std::time::Duration;
+
+    use nix::sys::signal::{Signal, kill, killpg};
+    use nix::unistd::{ForkResult, fork, setsid};
+
     use super::*;
+
+    /// Makes namespaces until it is killed, and tells of each one.
+    fn make_for_ever(mut told: UnixStream) -> ! {
+        let _ = setsid();
+        while make(POOL.end - IDS).is_ok() && told.write_all(b".").is_ok() {}
+        // SAFETY: takes a number, and runs nothing of the forked test.
+        unsafe { libc::_exit(1) }
+    }
+
+    #[test]
+    fn nobody_keeps_the_files_of_a_daemon_that_is_killed_while_it_makes_a_namespace() {
+        for round in 1..=20 {
+            let (mut ours, theirs) = UnixStream::pair().unwrap();
+            ours.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+            // SAFETY: the child takes no lock but that of the heap, which the C library frees in it.
+            let daemon = match unsafe { fork() }.unwrap() {
+                ForkResult::Child => make_for_ever(theirs),
+                ForkResult::Parent { child } => child,
+            };
+            drop(theirs);
+            let has_made = ours.read_exact(&mut vec![0; round]);
+            kill(daemon, Signal::SIGKILL).unwrap();
+            let closed = ours.read_to_end(&mut Vec::new());
+            let _ = killpg(daemon, Signal::SIGKILL);
+            waitpid(daemon, None).unwrap();
+            if has_made.is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
+                println!("skipped: needs root and user namespaces");
+                return;
+            }
+            closed.expect("the daemon's end of the socket is closed with it");
+        }
+    }
 
     #[test]
     fn no_two_containers_share_ids_and_the_last_range_is_found() {
