@@ -17,7 +17,7 @@ const SESSION_LIFE: Duration = Duration::from_secs(12 * 60 * 60);
 /// Browsers that are logged in at the same time.
 const SESSIONS: usize = 256;
 /// Connections by which a user keeps his place, whoever else wants it: enough for several people with one client's file.
-const SEATS: usize = 64;
+pub const SEATS: usize = 64;
 /// Between two looks whether somebody may stay who has something open.
 const LOOK: Duration = Duration::from_secs(1);
 

@@ -37,7 +37,7 @@ use crate::line::Line;
 use crate::live::Live;
 use crate::mirror::Mirror;
 use crate::page::{self, Frame};
-use crate::session::{Seats, Sessions, User};
+use crate::session::{SEATS, Seats, Sessions, User};
 use crate::terminal::{self, Place};
 use crate::view::View;
 use crate::view::words::tell_times;
@@ -75,6 +75,8 @@ struct Inner {
     live: Live,
     sessions: Sessions,
     seats: Seats,
+    /// Counted apart, because a connection that has become a terminal is the server's no longer.
+    terminals: Seats,
     hosts: Vec<String>,
     deploy: Option<Arc<dyn Deploy>>,
     door: Option<Arc<dyn Door>>,
@@ -88,8 +90,8 @@ impl Site {
         let live = Live::start(Mirror::start(config.line));
         let cookie = format!("swarm-{}", &random_id()[..8]);
         let SiteConfig { hosts, deploy, door, .. } = config;
-        let (sessions, seats) = (Sessions::default(), Seats::default());
-        Self(Arc::new(Inner { live, sessions, seats, hosts, deploy, door, cookie }))
+        let (sessions, seats, terminals) = Default::default();
+        Self(Arc::new(Inner { live, sessions, seats, terminals, hosts, deploy, door, cookie }))
     }
 
     /// The path that lets `user` in, once and soon.
@@ -274,6 +276,10 @@ async fn open_terminal(
     Path(task): Path<String>,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, Refusal> {
+    let Some(seat) = site.0.terminals.take(&user.name) else {
+        let reason = format!("{SEATS} terminals are open in your name: close one first");
+        return Ok(upgrade.on_upgrade(|socket| terminal::close(socket, reason)));
+    };
     let place = {
         let cluster = site.0.live.mirror().read();
         let task = cluster.tasks.get(&task).ok_or_else(Refusal::missing)?;
@@ -289,6 +295,7 @@ async fn open_terminal(
             () = terminal::serve(socket, client, place) => {}
             () = user.refused() => {}
         }
+        drop(seat);
     }))
 }
 

@@ -39,7 +39,11 @@ pub async fn serve(mut socket: WebSocket, client: Client, place: Place) {
         }
         Err(error) => error.to_string(),
     };
-    let mut reason = ended;
+    close(socket, ended).await;
+}
+
+/// Ends the connection with a reason, which the page shows.
+pub async fn close(mut socket: WebSocket, mut reason: String) {
     swarm_api::text::shorten(&mut reason, CLOSE_MAX);
     let frame = CloseFrame { code: axum::extract::ws::close_code::NORMAL, reason: reason.into() };
     // The browser may have gone first.

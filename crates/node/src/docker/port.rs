@@ -87,7 +87,7 @@ impl Port {
         if is_of_swarmctl && self.access == Access::ReadOnly {
             return Err(refused("swarmctl has no use for a read-only port"));
         }
-        let permit = self.connections.acquire(client.digest.clone());
+        let permit = self.connections.acquire_share(client.digest.clone());
         let permit = permit.ok_or_else(|| refused("too many requests are being answered"))?;
         tracing::debug!(client = client.name, is_of_swarmctl, "a client has connected");
         let (is_busy, until) = (permit.activity.busy(), permit.activity.evicted.clone());

@@ -90,6 +90,20 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut held, key))
     }
 
+    /// Like [`ConnectionLimit::acquire`], for keys that nobody can make up. If all permits are held by busy connections, the key
+    /// with the most gives up its oldest, unless it would then have fewer than this key.
+    pub fn acquire_share(&self, key: K) -> Option<Permit<K>> {
+        if let Some(permit) = self.acquire(key.clone()) {
+            return Some(permit);
+        }
+        let mut held = self.held.lock();
+        let own = held.by_key.get(&key).map_or(0, BTreeMap::len);
+        let (largest, connections) = held.by_key.iter().max_by_key(|(_, all)| all.len())?;
+        let largest = (connections.len() > own + 1).then(|| largest.clone())?;
+        held.evict_oldest(&largest, |_| true)?;
+        Some(self.permit(&mut held, key))
+    }
+
     /// Returns a permit in any case: if no other way is left, that of the key's oldest connection, whatever it does.
     pub fn seize(&self, key: K) -> Permit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
@@ -171,6 +185,22 @@ mod tests {
         drop(flood);
         let _free = ["e", "f"].map(|key| limit.acquire(key).unwrap());
         assert!(newcomers.iter().all(stays), "a dropped permit is free again, once");
+    }
+
+    #[test]
+    fn keys_that_hold_all_permits_together_leave_another_one_its_share() {
+        let limit = ConnectionLimit::new(6, 3);
+        let busy = |key| {
+            let permit = limit.acquire_share(key)?;
+            permit.activity.note_request();
+            Some(permit)
+        };
+        let viewers = ["a", "a", "a", "b", "b", "b"].map(|key| busy(key).unwrap());
+        assert!(busy("a").is_none());
+        let admin = ["c", "c"].map(|key| busy(key).unwrap());
+        assert_eq!(viewers.each_ref().map(stays), [false, true, true, false, true, true]);
+        assert!(["a", "b", "c"].into_iter().all(|key| busy(key).is_none()), "each has two");
+        assert!(admin.iter().all(stays));
     }
 
     #[test]

@@ -95,6 +95,25 @@ async fn only_who_is_logged_in_keeps_others_from_his_place() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn who_has_many_terminals_is_told_that_he_gets_no_more() {
+    let (site, user) = site();
+    let _open: Vec<_> = std::iter::from_fn(|| site.0.terminals.take(&user.name)).collect();
+    let cookie = format!("{}={}", site.0.cookie, site.0.sessions.open(user));
+    let (mut browser, server) = duplex(64 << 10);
+    tokio::spawn(async move { site.converse(server, None, Busy::default()).await });
+    let request = format!(
+        "GET /terminal/x HTTP/1.1\r\nHost: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n\
+         Cookie: {cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+    );
+    browser.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    browser.read_to_end(&mut answer).await.unwrap();
+    let answer = String::from_utf8_lossy(&answer);
+    assert!(answer.ends_with("64 terminals are open in your name: close one first"), "{answer}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_page_comes_also_while_no_manager_answers() {
     let (site, user) = site();
     let session = site.0.sessions.open(user);
