@@ -101,6 +101,7 @@ impl NodeFacts {
             tunnel_keys: Vec::new(),
             host_routes: Vec::new(),
             host_ports: Vec::new(),
+            host_udp_ports: Vec::new(),
             level: level::PRESENT,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),

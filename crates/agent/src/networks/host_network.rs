@@ -16,7 +16,7 @@ use ipnet::Ipv4Net;
 use swarm_api::port::protocol_name;
 use swarm_api::subnet::{is_catch_all, overlap};
 use swarm_api::{Driver, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
-use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket};
+use swarm_overlay_net::netlink::sock_diag;
 use swarm_overlay_net::{HostPort, TunnelStatus};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -50,6 +50,8 @@ pub struct HostNetwork {
     pub mtu: u32,
     /// TCP ports by whose numbers programs of the host are known.
     pub ports: Vec<u32>,
+    /// The same for UDP.
+    pub udp_ports: Vec<u32>,
 }
 
 /// Something that cannot be reached because of the host's own network, or because of the cluster's.
@@ -162,8 +164,12 @@ impl Networks {
             Err(error) => tracing::warn!(%error, "could not look up the MTU of the data path"),
         }
         match tokio::task::spawn_blocking(sock_diag::listening).await {
-            Ok(Ok(listening)) => now.ports = known_ports(&listening),
+            Ok(Ok(listening)) => now.ports = known_ports(listening.iter().map(|s| s.local)),
             failed => tracing::debug!(?failed, "could not list the host's listening sockets"),
+        }
+        match tokio::task::spawn_blocking(sock_diag::bound_udp).await {
+            Ok(Ok(bound)) => now.udp_ports = known_ports(bound),
+            failed => tracing::debug!(?failed, "could not list the host's UDP sockets"),
         }
         self.shared.host_network.send_if_modified(|known| {
             let differs = *known != now;
@@ -242,9 +248,9 @@ impl Networks {
     }
 }
 
-/// The ports by whose numbers these sockets are known, in order.
-fn known_ports(listening: &[TcpSocket]) -> Vec<u32> {
-    let ports: BTreeSet<u16> = listening.iter().map(|socket| socket.local.port()).collect();
+/// The ports by whose numbers sockets with these addresses are known, in order.
+fn known_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u32> {
+    let ports: BTreeSet<u16> = addresses.into_iter().map(|address| address.port()).collect();
     ports.range(..PORTS_OF_ANYBODY).take(PORTS_MAX).copied().map(u32::from).collect()
 }
 
@@ -332,19 +338,13 @@ fn container_conflicts(set: &Assignments, taken: &[(String, HostPort)]) -> BTree
 
 #[cfg(test)]
 mod tests {
-    use swarm_overlay_net::netlink::sock_diag::TcpState;
-
     use super::*;
     use crate::networks::plan::tests::fixture;
 
     #[test]
     fn programs_are_known_by_ports_that_the_kernel_gives_to_nobody() {
         let listening = ["0.0.0.0:5432", "[::]:5432", "127.0.0.1:8500", "0.0.0.0:40000"];
-        let listening = listening.map(|local| {
-            let (local, state) = (local.parse().unwrap(), TcpState::Listen);
-            TcpSocket { local, state, unread: 0, unsent: 0 }
-        });
-        assert_eq!(known_ports(&listening), [5432, 8500]);
+        assert_eq!(known_ports(listening.map(|local| local.parse().unwrap())), [5432, 8500]);
     }
 
     #[test]

@@ -79,6 +79,7 @@ impl Executor for NodeExecutor {
             tunnel_keys,
             host_routes: host.routes.iter().map(ToString::to_string).collect(),
             host_ports: host.ports,
+            host_udp_ports: host.udp_ports,
             ..self.0.facts.describe()
         }
     }

@@ -151,10 +151,13 @@ impl<'a> Operator<'a> {
 
     /// Whether a program on some node waits for clients there. All of them would be led to the service, also those on the node.
     fn is_taken(&self, port: &PortConfig) -> bool {
-        let described = self.view.all::<Node>().filter_map(|node| node.description.as_ref());
-        let mut taken = described.flat_map(|told| &told.host_ports);
-        let is_led = port.is_ingress() && port.protocol() == Protocol::Tcp;
-        is_led && taken.any(|number| *number == port.published)
+        let has = |told: &NodeDescription| match port.protocol() {
+            Protocol::Tcp => told.host_ports.contains(&port.published),
+            Protocol::Udp => told.host_udp_ports.contains(&port.published),
+            Protocol::Sctp => false,
+        };
+        let mut described = self.view.all::<Node>().filter_map(|node| node.description.as_ref());
+        port.is_ingress() && described.any(has)
     }
 
     /// Refuses ports by which people know the node, unless an admin has given them to the service.

@@ -168,6 +168,7 @@ fn sound(told: &NodeDescription, node: &Node) -> NodeDescription {
     sound.client_addrs.truncate(CLIENT_ADDRS_MAX);
     sound.client_ports.truncate(CLIENT_ADDRS_MAX);
     sound.host_ports.truncate(HOST_PORTS_MAX);
+    sound.host_udp_ports.truncate(HOST_PORTS_MAX);
     if let Some(known) = node.description.as_ref().filter(|_| told.tunnel_keys.is_empty()) {
         sound.tunnel_keys.clone_from(&known.tunnel_keys);
     }

@@ -1,5 +1,5 @@
-//! TCP sockets of the calling thread's namespace, by sock_diag(7). The kernel's tables in `/proc/net` take longer, up to a
-//! hundred times for listening sockets, as they go through the connections of the whole machine.
+//! TCP and UDP sockets of the calling thread's namespace, by sock_diag(7). The kernel's tables in `/proc/net` take longer, up
+//! to a hundred times for listening sockets, as they go through the connections of the whole machine.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,6 +13,7 @@ use crate::netlink::message::{Buffer, Socket};
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const TCP_SYN_SENT: u8 = 2;
 const TCP_SYN_RECV: u8 = 3;
+const TCP_CLOSE: u8 = 7;
 const TCP_CLOSE_WAIT: u8 = 8;
 const TCP_LISTEN: u8 = 10;
 
@@ -54,23 +55,30 @@ pub struct TcpSocket {
 
 /// Sockets that wait for clients.
 pub fn listening() -> Result<Vec<TcpSocket>> {
-    list(1 << TCP_LISTEN)
+    list(libc::IPPROTO_TCP, 1 << TCP_LISTEN)
 }
 
 /// Sockets in all other states.
 pub fn connected() -> Result<Vec<TcpSocket>> {
-    list(!(1 << TCP_LISTEN))
+    list(libc::IPPROTO_TCP, !(1 << TCP_LISTEN))
 }
 
-/// Sockets in any of these states, which have a bit each.
-fn list(states: u32) -> Result<Vec<TcpSocket>> {
+/// The addresses of UDP sockets that take datagrams from anybody.
+pub fn bound_udp() -> Result<Vec<SocketAddr>> {
+    // The kernel describes them as it does TCP's, and calls those closed that are not connected.
+    let sockets = list(libc::IPPROTO_UDP, 1 << TCP_CLOSE)?;
+    Ok(sockets.into_iter().map(|socket| socket.local).collect())
+}
+
+/// Sockets of a protocol in any of these states, which have a bit each.
+fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
     let mut found = Vec::new();
     let mut ask = || {
         let socket = Socket::open_here(SockProtocol::NetlinkSockDiag)?;
         for family in [IPV4, IPV6] {
             let mut request = Buffer::default();
             request.plain(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
-                message.raw(&[family, libc::IPPROTO_TCP as u8, 0, 0]);
+                message.raw(&[family, protocol as u8, 0, 0]);
                 message.raw(&states.to_ne_bytes());
                 message.raw(&ANY_SOCKET);
             });
@@ -109,10 +117,19 @@ fn read(body: &[u8]) -> Option<TcpSocket> {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{TcpListener, TcpStream, UdpSocket};
     use std::time::{Duration, Instant};
 
     use super::*;
+
+    #[test]
+    fn a_udp_socket_is_told_until_it_is_connected() {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let local = socket.local_addr().unwrap();
+        assert!(bound_udp().unwrap().contains(&local));
+        socket.connect(local).unwrap();
+        assert!(!bound_udp().unwrap().contains(&local));
+    }
 
     /// Of either address family, in a namespace that may have other sockets.
     #[test]

@@ -24,8 +24,8 @@ const USUAL: [&str; 14] = [
 ];
 /// Limits by which processes would come before those of the node.
 const PRIORITIES: [&str; 2] = ["nice", "rtprio"];
-/// File systems of volumes that are on no disk of the node.
-const REMOTE: [&str; 4] = ["cifs", "nfs", "nfs4", "tmpfs"];
+/// File systems of servers. These trust the node that mounts them, whichever stack has asked, and may be the node itself.
+const SHARES: [&str; 3] = ["cifs", "nfs", "nfs4"];
 /// Options by which a folder of the node is the volume, whatever its type is.
 const BINDS: [&str; 2] = ["bind", "rbind"];
 
@@ -37,6 +37,9 @@ pub fn of(task: &TaskSpec, users: Userns) -> Option<String> {
     let container = task.container.as_ref()?;
     if let Some(asked) = container.asked_of_host().first() {
         return Some((*asked).to_owned());
+    }
+    if let Some(mount) = container.mounts.iter().find(|mount| is_share(mount)) {
+        return Some(format!("a network share at {}", mount.target));
     }
     if let Some(mount) = container.mounts.iter().find(|mount| is_of_node(mount)) {
         return Some(format!("a folder of its node at {}", mount.target));
@@ -66,21 +69,25 @@ pub fn of(task: &TaskSpec, users: Userns) -> Option<String> {
     is_loose.then(|| "other system calls without --userns private".into())
 }
 
+fn is_share(mount: &Mount) -> bool {
+    mount.volume_driver_opts.get("type").is_some_and(|kind| SHARES.contains(&kind.as_str()))
+}
+
 /// Whether a mount shows what is on a disk of the node, besides volumes.
 fn is_of_node(mount: &Mount) -> bool {
     match mount.r#type() {
         Type::Bind => true,
         Type::Volume => {
-            !mount.volume_driver_opts.is_empty() && !is_remote(&mount.volume_driver_opts)
+            !mount.volume_driver_opts.is_empty() && !is_in_memory(&mount.volume_driver_opts)
         }
         Type::Tmpfs => false,
     }
 }
 
-/// Whether what these options name is certainly on no disk of the node. A placeholder may become any word there.
-fn is_remote(options: &BTreeMap<String, String>) -> bool {
+/// Whether what these options name is certainly on no disk. A placeholder may become any word on the node.
+fn is_in_memory(options: &BTreeMap<String, String>) -> bool {
     let text = |key: &str| options.get(key).map_or("", String::as_str);
     let how = text("o");
     let binds = how.contains("{{") || how.split(',').any(|word| BINDS.contains(&word.trim()));
-    REMOTE.contains(&text("type")) && !binds
+    text("type") == "tmpfs" && !binds
 }

@@ -78,14 +78,15 @@ async fn an_operator_s_containers_get_no_secret_of_another_stack() {
 async fn an_operator_s_containers_get_nothing_of_their_nodes() {
     let (root, ci) = contexts(&[]).await;
     let mount = |text: &str| vec![mount::parse_csv(text).unwrap()];
-    let share = |how: &str| {
-        let mut mounts = mount("source=net,dst=/d,volume-opt=type=nfs,volume-opt=device=/");
+    let volume = |kind: &str, how: &str| {
+        let mut mounts = mount("source=net,dst=/d,volume-opt=device=/");
+        mounts[0].volume_driver_opts.insert("type".into(), kind.into());
         mounts[0].volume_driver_opts.insert("o".into(), how.into());
         mounts
     };
     type Edit<'a> = &'a dyn Fn(&mut ContainerSpec);
     let hasty = || Ulimit { name: "RTPRIO".into(), soft: 1, hard: 1 };
-    let wishes: [(&str, Edit<'_>, bool); 12] = [
+    let wishes: [(&str, Edit<'_>, bool); 13] = [
         ("plain", &|_| {}, true),
         ("volume", &|c| c.mounts = mount("source=data,target=/data"), true),
         ("bind", &|c| c.mounts = mount("type=bind,source=/,target=/host"), false),
@@ -98,9 +99,10 @@ async fn an_operator_s_containers_get_nothing_of_their_nodes() {
             },
             false,
         ),
-        ("share", &|c| c.mounts = share("addr=10.0.0.9,ro"), true),
-        ("disguised", &|c| c.mounts = share("ro, bind"), false),
-        ("filled-in", &|c| c.mounts = share("{{\"bind\"}}"), false),
+        ("share", &|c| c.mounts = volume("nfs", "addr=10.0.0.9,ro"), false),
+        ("memory", &|c| c.mounts = volume("tmpfs", "size=1m"), true),
+        ("disguised", &|c| c.mounts = volume("tmpfs", "ro, bind"), false),
+        ("filled-in", &|c| c.mounts = volume("tmpfs", "{{\"bind\"}}"), false),
         ("spared", &|c| c.oom_score_adj = -1, false),
         ("hasty", &|c| c.ulimits = vec![hasty()], false),
         ("privileged", &|c| c.edit_host_access(|access| access.privileged = true), false),
@@ -206,12 +208,22 @@ async fn an_operator_takes_neither_the_ports_of_nodes_nor_the_room_of_others() {
 #[tokio::test]
 async fn an_operator_takes_no_port_from_a_program_of_a_node() {
     let (root, ci) = contexts(&[]).await;
-    let description = NodeDescription { host_ports: vec![443, 5432], ..NodeDescription::default() };
+    let (host_ports, host_udp_ports) = (vec![443, 5432], vec![8125]);
+    let description = NodeDescription { host_ports, host_udp_ports, ..NodeDescription::default() };
     let node = Node { id: "n1".into(), description: Some(description), ..Node::default() };
     root.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
-    for (port, is_given) in [(443, false), (5432, false), (5433, true)] {
-        let made = make(&ci, publishing(&format!("web{port}"), port, PublishMode::Ingress)).await;
-        assert_eq!(made.is_ok(), is_given, "{port}: {made:?}");
+    for (port, protocol, is_given) in [
+        (443, Protocol::Tcp, false),
+        (5432, Protocol::Tcp, false),
+        (5433, Protocol::Tcp, true),
+        (8125, Protocol::Udp, false),
+        (8125, Protocol::Tcp, true),
+        (443, Protocol::Udp, true),
+    ] {
+        let mut spec = publishing(&format!("web{port}"), port, PublishMode::Ingress);
+        spec.endpoint.as_mut().unwrap().ports[0].set_protocol(protocol);
+        let made = make(&ci, spec).await;
+        assert_eq!(made.is_ok(), is_given, "{port} {protocol:?}: {made:?}");
     }
     make(&root, publishing("db", 5432, PublishMode::Ingress)).await.unwrap();
 }

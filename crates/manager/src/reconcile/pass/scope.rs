@@ -99,8 +99,8 @@ fn routes(node: &Node) -> &[String] {
 
 /// The node's description without the routes of its host, and the ports of programs there.
 fn description(node: &Node) -> Option<NodeDescription> {
-    let (host_routes, host_ports) = (Vec::new(), Vec::new());
-    Some(NodeDescription { host_routes, host_ports, ..node.description.clone()? })
+    let (host_routes, host_ports, host_udp_ports) = (Vec::new(), Vec::new(), Vec::new());
+    Some(NodeDescription { host_routes, host_ports, host_udp_ports, ..node.description.clone()? })
 }
 
 /// Whether a node's change bears on any decision. What the manager itself writes to a node does not.
