@@ -112,6 +112,9 @@ impl Engine {
                 None
             }
         };
+        if state.is_none() && is_unfinished(&record, &dir, &run).await {
+            return self.discard(&record.id, &record.name).await;
+        }
         let phase = match &state {
             Some(state) if state.started_at.is_some() => Phase::Running,
             Some(_) => Phase::Created,
@@ -163,6 +166,17 @@ impl Engine {
             }
         });
     }
+}
+
+/// Whether an earlier daemon was killed before a shim had set up a task's container. Nothing has run in it, and it can be created
+/// again.
+async fn is_unfinished(record: &Record, dir: &Path, run: &Path) -> bool {
+    let lacks = async |path: PathBuf| tokio::fs::try_exists(path).await.is_ok_and(|is| !is);
+    record.spec.owner == Owner::Task
+        && !record.was_set_up
+        && !lacks(run.to_owned()).await
+        && lacks(run.join(file::PID)).await
+        && lacks(dir.join(file::EXIT)).await
 }
 
 async fn follow(

@@ -109,7 +109,7 @@ impl Engine {
     }
 
     /// Removes what a failed creation has left.
-    async fn discard(&self, id: &str, name: &str) {
+    pub(super) async fn discard(&self, id: &str, name: &str) {
         self.table().names.remove(name);
         self.inner.volumes.release(id).await;
         let (dir, run) = (self.dir(id), self.run_dir(id));

@@ -68,6 +68,22 @@ async fn a_container_whose_shim_was_killed_is_ended_and_says_so() {
 }
 
 #[tokio::test]
+async fn a_container_that_no_shim_has_set_up_can_be_created_again() {
+    let Some(mut node) = node().await else { return };
+    let spec = || swarm_engine::ContainerSpec { name: "web".into(), ..sh("exit 7") };
+    let first = node.create(spec()).await;
+    node.engine.stop(&first.id, None, None).await.unwrap();
+    // What is left now is what a daemon leaves that is killed before it starts the shim.
+    let dir = node.config.root.join("containers").join(&first.id);
+    std::fs::remove_file(dir.join("exit.json")).unwrap();
+    std::fs::remove_file(node.config.run.join(&first.id[..16]).join("pid")).unwrap();
+    node.reopen().await;
+    assert!(!dir.exists());
+    assert_eq!(node.finish(spec()).await.0.code, 7);
+    node.clear().await;
+}
+
+#[tokio::test]
 async fn a_container_whose_shim_hangs_is_ended_without_it() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
