@@ -192,7 +192,7 @@ impl NodeNet {
         let mut links = state.network(&table.id)?.links.list().await?;
         let before = changes.len();
         self.repair_veths(state, &table.id, &links, changes).await?;
-        self.route_veths(state, &table.id).await?;
+        self.route_veths(state, &table.id, changes).await?;
         if changes.len() > before {
             links = state.network(&table.id)?.links.list().await?;
         }

@@ -188,7 +188,7 @@ impl VethLink<'_> {
         routes
     }
 
-    /// Sets the container's routes anew: the network may have been given more subnets since the container was made.
+    /// Sets the container's routes anew: its default route may lead through this link now.
     pub async fn set_routes(&self, inner: &Links) -> Result<()> {
         let link = inner.index(&naming::eth(self.position)).await?;
         inner.set_routes(self.routes(link)).await

@@ -211,8 +211,14 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Gives the containers of a network routes to the subnets that it was given since they were made.
-    pub(super) async fn route_veths(&self, state: &mut State, network: &str) -> Result<()> {
+    /// Gives the containers of a network routes to the subnets that it was given since they were made, and finishes links that
+    /// an earlier daemon has left half made. What is wrong in one container is no failure of the network.
+    pub(super) async fn route_veths(
+        &self,
+        state: &mut State,
+        network: &str,
+        changes: &mut Changes,
+    ) -> Result<()> {
         let subnets: Vec<Ipv4Net> = state.network(network)?.record.subnets().collect();
         let is_outdated = |sandbox: &&SandboxState| {
             sandbox.record.is_on(network) && sandbox.routed.get(network) != Some(&subnets)
@@ -221,9 +227,11 @@ impl NodeNet {
             state.sandboxes.values().filter(is_outdated).map(|s| s.record.id.clone()).collect();
         for id in outdated {
             let pin = self.inner.records.sandbox_pin(&id);
-            let inner = Links::open(&NetNs::open(&pin)?).await?;
             for veth in state.veths(&id)?.iter().filter(|veth| veth.network.id == network) {
-                veth.set_routes(&inner).await?;
+                if let Err(error) = veth.complete(&pin, changes).await {
+                    // The next repair of the sandbox tries again.
+                    tracing::warn!(sandbox = id, %error, "could not set the routes of a sandbox");
+                }
             }
             let routed = &mut state.sandbox_mut(&id)?.routed;
             routed.insert(network.to_owned(), subnets.clone());

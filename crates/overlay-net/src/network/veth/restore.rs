@@ -2,12 +2,14 @@
 //! that may change its network has its reasons.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use ipnet::Ipv4Net;
 
 use super::VethLink;
 use crate::change::{Changes, ObjectKind};
 use crate::error::Result;
+use crate::kernel::netns::NetNs;
 use crate::naming;
 use crate::netlink::link::{Links, NamespaceState, Neighbour, Route, Selector};
 
@@ -47,6 +49,15 @@ impl VethLink<'_> {
             }),
         };
         (missing != Missing { link, ..Missing::default() }).then_some(missing)
+    }
+
+    /// Finds what is missing in the container's namespace, which is pinned at `pin`, and restores it.
+    pub async fn complete(&self, pin: &Path, changes: &mut Changes) -> Result<()> {
+        let ns = NetNs::open(pin)?;
+        match self.missing(&Links::read_namespace(&ns).await?) {
+            Some(missing) => self.restore(&Links::open(&ns).await?, missing, changes).await,
+            None => Ok(()),
+        }
     }
 
     /// Restores what is missing. `inner` is connected to the container's namespace.

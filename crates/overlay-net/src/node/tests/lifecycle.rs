@@ -7,7 +7,7 @@ use crate::error::NetError;
 use crate::kernel::netns::NetNs;
 use crate::kernel::rps;
 use crate::naming;
-use crate::netlink::link::{Links, Veth};
+use crate::netlink::link::{Links, Route, Veth};
 use crate::node::NodeNet;
 use crate::table::{Attachment, Protocol};
 
@@ -43,6 +43,23 @@ async fn a_restarted_daemon_adopts_what_runs_without_a_break() {
     let same = world.container(0, 1, 10, vec![]).await;
     assert_eq!(ask_tcp(&same, (address(1, 5), 80)).await.unwrap(), "a 10.0.1.200");
     assert_eq!(ask_tcp(&world.client, (underlay(0), 9090)).await.unwrap(), "c 192.0.2.100");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_daemon_finishes_a_link_that_was_half_made_and_leaves_a_chosen_route_alone() {
+    let mut world = World::new(1).await;
+    world.apply(1, &[], |_| {}).await;
+    let half = world.container(0, 1, 10, vec![]).await;
+    let whole = world.container(0, 1, 11, vec![]).await;
+    tool(&half, "ip link set eth0 down").await;
+    tool(&half, "ip addr flush dev eth0").await;
+    tool(&whole, "ip route replace default dev lo").await;
+    world.hosts[0].net = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
+    world.apply(1, &[], |_| {}).await;
+    serve_tcp(&whole, 80, "whole").await;
+    assert_eq!(ask_tcp(&half, (address(1, 11), 80)).await.unwrap(), "whole 10.0.1.10");
+    let routes = Links::open(&whole).await.unwrap().routes().await.unwrap();
+    assert_eq!(routes[&Default::default()], Route::Link { link: 1 });
 }
 
 #[tokio::test(flavor = "multi_thread")]
