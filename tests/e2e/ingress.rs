@@ -1,7 +1,7 @@
 //! Published ports, on every node or on the nodes of the tasks.
 
 use std::collections::BTreeSet;
-use std::net::TcpStream;
+use std::net::{TcpStream, UdpSocket};
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -97,6 +97,23 @@ fn a_port_that_is_not_named_is_chosen_and_every_port_is_free_again_after_its_ser
     cluster.web("again", "--publish 8084:80");
     cluster.wait_running("m1", "again", 1);
     eventually("another service has it", || get(&cluster.address("m1"), 8084));
+}
+
+#[test]
+fn the_port_of_a_program_is_not_chosen_however_many_ports_containers_have() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster
+        .sleepers("crowd", "--publish mode=host,published=2000-2299,target=2000-2299,protocol=udp");
+    cluster.wait_running("m1", "crowd", 1);
+    let program = cluster.lab().in_network("m1", || UdpSocket::bind("0.0.0.0:30000"));
+    let _program = program.unwrap().unwrap();
+    eventually("the managers know of the program", || {
+        cluster.sleepers("any", "--replicas 0 --publish 9/udp");
+        let listed = "swarmctl service ls --format '{{.Ports}}' --filter name=any";
+        let shown = cluster.shell("m1", listed).ok();
+        cluster.shell("m1", "swarmctl service rm any").ok();
+        if shown == "*:30001->9/udp" { Ok(()) } else { Err(shown) }
+    });
 }
 
 #[test]

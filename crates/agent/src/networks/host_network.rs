@@ -167,9 +167,8 @@ impl Networks {
             Ok(Ok(listening)) => now.ports = known_ports(listening.iter().map(|s| s.local)),
             failed => tracing::debug!(?failed, "could not list the host's listening sockets"),
         }
-        match tokio::task::spawn_blocking(sock_diag::bound_udp).await {
-            Ok(Ok(bound)) => now.udp_ports = known_ports(bound),
-            failed => tracing::debug!(?failed, "could not list the host's UDP sockets"),
+        if let Some(ports) = self.udp_ports().await {
+            now.udp_ports = ports;
         }
         self.shared.host_network.send_if_modified(|known| {
             let differs = *known != now;
@@ -177,6 +176,24 @@ impl Networks {
             differs
         });
         now
+    }
+
+    /// The UDP ports of the host's programs. Sockets that only reserve a port for a container are left out: a service could have
+    /// so many that no room were left for the others.
+    async fn udp_ports(&self) -> Option<Vec<u32>> {
+        let reserved = || self.shared.net.reservations(swarm_overlay_net::Protocol::Udp);
+        let before = reserved().await;
+        let mut bound = match tokio::task::spawn_blocking(sock_diag::bound_udp).await {
+            Ok(Ok(bound)) => bound,
+            failed => {
+                tracing::debug!(?failed, "could not list the host's UDP sockets");
+                return None;
+            }
+        };
+        // Containers come and go while the sockets are listed.
+        let reserved = &before | &reserved().await;
+        bound.retain(|address| !reserved.contains(address));
+        Some(known_ports(bound))
     }
 
     /// Finds the present conflicts.

@@ -3,9 +3,18 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::generated::disk_room::Level;
-use crate::generated::{DiskRoom, Node, NodeAvailability, NodeRole, NodeState};
+use crate::generated::{DiskRoom, Node, NodeAvailability, NodeRole, NodeState, Protocol};
 
 impl Node {
+    /// The ports that programs of its host have, as far as it has told.
+    pub fn program_ports(&self, protocol: Protocol) -> &[u32] {
+        match (&self.description, protocol) {
+            (Some(told), Protocol::Tcp) => &told.host_ports,
+            (Some(told), Protocol::Udp) => &told.host_udp_ports,
+            _ => &[],
+        }
+    }
+
     /// Hostname as the node reported it; its id before the first report.
     pub fn hostname(&self) -> &str {
         match &self.description {

@@ -151,13 +151,8 @@ impl<'a> Operator<'a> {
 
     /// Whether a program on some node waits for clients there. All of them would be led to the service, also those on the node.
     fn is_taken(&self, port: &PortConfig) -> bool {
-        let has = |told: &NodeDescription| match port.protocol() {
-            Protocol::Tcp => told.host_ports.contains(&port.published),
-            Protocol::Udp => told.host_udp_ports.contains(&port.published),
-            Protocol::Sctp => false,
-        };
-        let mut described = self.view.all::<Node>().filter_map(|node| node.description.as_ref());
-        port.is_ingress() && described.any(has)
+        let has = |node: &Node| node.program_ports(port.protocol()).contains(&port.published);
+        port.is_ingress() && self.view.all::<Node>().any(has)
     }
 
     /// Refuses ports by which people know the node, unless an admin has given them to the service.

@@ -1,7 +1,7 @@
 //! Ports of the host that lead to one container each.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::port_reservation::{Reservation, reserve};
 use super::{NodeNet, SandboxState, State};
@@ -45,6 +45,15 @@ impl NodeNet {
             Some(sandbox.record.ports.iter().map(|bound| (id.to_owned(), bound.port)))
         });
         ports.flatten().collect()
+    }
+
+    /// The addresses of the sockets that reserve ports of the host for containers.
+    pub async fn reservations(&self, protocol: Protocol) -> BTreeSet<SocketAddr> {
+        let state = self.inner.state.lock().await;
+        let ports = state.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports);
+        let ports = ports.map(|bound| bound.port).filter(|port| port.protocol == protocol);
+        let any = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+        ports.map(|port| (port.host_ip.unwrap_or(any), port.published).into()).collect()
     }
 
     /// Takes all ports of the host from a sandbox.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::port::{is_allocated_for, meet};
-use swarm_api::{PortConfig, Service};
+use swarm_api::{PortConfig, Protocol, Service};
 
 use crate::reconcile::pass::Pass;
 
@@ -38,8 +38,7 @@ pub(crate) fn allocate_ports(
     let chosen = |p: &&mut PortConfig| p.is_ingress() && p.published == 0;
     for port in ports.iter_mut().filter(chosen) {
         let kept = had.iter().find(|h| is_allocated_for(h, port) && !used.contains(&key(h)));
-        let free = || DYNAMIC.clone().find(|n| !used.contains(&(port.protocol, *n)));
-        let number = kept.map(|h| h.published).or_else(free);
+        let number = kept.map(|h| h.published).or_else(|| free(pass, port.protocol(), &used));
         port.published = number.ok_or_else(|| {
             format!(
                 "no port is free from {} to {}: publish with a number of your own",
@@ -50,6 +49,13 @@ pub(crate) fn allocate_ports(
         used.insert(key(port));
     }
     Ok(ports)
+}
+
+/// The first number that no service has, and no program on a node: its clients would be led to the service.
+fn free(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -> Option<u32> {
+    let of_programs: BTreeSet<&u32> =
+        pass.all_nodes().flat_map(|node| node.program_ports(protocol)).collect();
+    DYNAMIC.clone().find(|n| !used.contains(&(protocol.into(), *n)) && !of_programs.contains(n))
 }
 
 fn taken(port: &PortConfig, owner: &Service) -> String {

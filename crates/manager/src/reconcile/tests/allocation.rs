@@ -218,6 +218,19 @@ fn ports_are_chosen_once_and_kept() {
 }
 
 #[test]
+fn no_port_is_chosen_that_a_program_on_a_node_has() {
+    let mut world = World::new(&["a"]);
+    world.rest();
+    world.edit::<Node>("a", |node| {
+        let description = node.description.get_or_insert_default();
+        (description.host_ports, description.host_udp_ports) = (vec![30000], vec![30001]);
+    });
+    world.service("web", 1, |s| publish(s, 80, 0));
+    world.rest();
+    assert_eq!(world.get_service("web").endpoint.unwrap().ports[0].published, 30001);
+}
+
+#[test]
 fn a_service_without_virtual_address_has_none() {
     let mut world = World::new(&["a"]);
     world.network("app", |_| {});
