@@ -117,7 +117,9 @@ pub async fn note(store: &Store, clock: &Clock, members: &[Member]) -> Result<()
     store
         .transact(clock.now_nanos(), |tx| {
             for member in members {
-                let Some(mut node) = tx.view().get::<Node>(&member.node_id).cloned() else {
+                // The node may have been demoted since the members were listed.
+                let node = tx.view().get::<Node>(&member.node_id);
+                let Some(mut node) = node.filter(|n| n.role() == NodeRole::Manager).cloned() else {
                     continue;
                 };
                 let status = ManagerStatus {

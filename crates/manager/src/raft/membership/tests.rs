@@ -34,6 +34,21 @@ async fn roles_follow_what_the_specs_ask_for() {
     assert_eq!((down.role(), down.was_manager), (NodeRole::Worker, true));
 }
 
+#[tokio::test]
+async fn a_node_that_was_demoted_since_the_members_were_listed_is_noted_as_no_manager() {
+    let store = Store::standalone();
+    let nodes = [
+        node("stays", NodeRole::Manager, NodeRole::Manager),
+        node("demoted", NodeRole::Worker, NodeRole::Worker),
+    ];
+    let created = store.transact(0, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
+    created.await.unwrap();
+    let member = |node: Node| Member { raft_id: 1, node_id: node.id, addr: "a:1".into() };
+    note(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
+    let is_noted = |id| store.view().get::<Node>(id).unwrap().manager_status.is_some();
+    assert_eq!(["stays", "demoted"].map(is_noted), [true, false]);
+}
+
 #[test]
 fn a_node_is_a_former_manager_until_it_is_promoted_again() {
     let mut node = node("n", NodeRole::Manager, NodeRole::Manager);
