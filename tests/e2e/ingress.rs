@@ -102,8 +102,8 @@ fn a_port_that_is_not_named_is_chosen_and_every_port_is_free_again_after_its_ser
 #[test]
 fn the_port_of_a_program_is_not_chosen_however_many_ports_containers_have() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster
-        .sleepers("crowd", "--publish mode=host,published=2000-2299,target=2000-2299,protocol=udp");
+    let publish = |port| format!("-p mode=host,published={port},target=9,protocol=udp ");
+    cluster.sleepers("crowd", &(2000..2300).map(publish).collect::<String>());
     cluster.wait_running("m1", "crowd", 1);
     let program = cluster.lab().in_network("m1", || UdpSocket::bind("0.0.0.0:30000"));
     let _program = program.unwrap().unwrap();

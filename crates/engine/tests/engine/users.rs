@@ -226,6 +226,24 @@ async fn a_file_of_somebody_whom_the_container_does_not_have_is_named() {
     node.engine.volumes().remove("v").await.unwrap();
 }
 
+/// A folder with a file system of its own, until it is dropped.
+struct Ramfs(tempfile::TempDir);
+
+impl Ramfs {
+    fn mount() -> Self {
+        let place = tempfile::tempdir().unwrap();
+        let (kind, flags) = (Some("ramfs"), nix::mount::MsFlags::empty());
+        nix::mount::mount(kind, place.path(), kind, flags, None::<&str>).unwrap();
+        Self(place)
+    }
+}
+
+impl Drop for Ramfs {
+    fn drop(&mut self) {
+        let _ = nix::mount::umount2(self.0.path(), nix::mount::MntFlags::MNT_DETACH);
+    }
+}
+
 /// Nothing of it may remain that keeps it from being made with the host's users.
 async fn assert_refused(node: &Node, spec: ContainerSpec, reason: &str) {
     let name = "same".to_owned();
@@ -244,21 +262,8 @@ async fn what_cannot_have_users_of_its_own_says_why() {
     let network = Network::new();
     let on_host = ContainerSpec { users: Some(FIRST), ..sh("true") };
     assert_refused(&node, on_host, "its network is the host's").await;
-    // An overlay is a file system whose ids cannot be mapped.
-    let place = tempfile::tempdir().unwrap();
-    let path = |name: &str| place.path().join(name);
-    for name in ["lower", "upper", "work", "merged"] {
-        fs::create_dir(path(name)).unwrap();
-    }
-    let options = format!(
-        "lowerdir={},upperdir={},workdir={}",
-        path("lower").display(),
-        path("upper").display(),
-        path("work").display()
-    );
-    let (kind, flags) = (Some("overlay"), nix::mount::MsFlags::empty());
-    nix::mount::mount(kind, &path("merged"), kind, flags, Some(options.as_str())).unwrap();
-    let bound = ContainerSpec { mounts: vec![bind(&path("merged"), "/bound")], ..sh("true") };
+    // The ids of ramfs cannot be mapped. Those of overlay can on newer kernels.
+    let place = Ramfs::mount();
+    let bound = ContainerSpec { mounts: vec![bind(place.0.path(), "/bound")], ..sh("true") };
     assert_refused(&node, network.private(bound), "cannot map ids").await;
-    nix::mount::umount(&path("merged")).unwrap();
 }
