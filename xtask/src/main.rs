@@ -53,7 +53,8 @@ usage: cargo xtask VERB
                      kill the store and cut its power so often: nothing may be lost
   fuzz [TARGET|all] [SECONDS]  has parsers read what libFuzzer makes up (nightly compiler)
   sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]  managers on a simulated network
-  vm                 the daemon on an emulated machine with cgroup version 2 alone (minutes)";
+  vm [SUITE…]        test the daemon and the engine in a VM with cgroup v2 (minutes); suites:
+                     smoke, limits, delegation, security, engine";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -79,6 +80,7 @@ fn run(words: &[String]) -> Result<()> {
             | "docker-py"
             | "fuzz"
             | "sim"
+            | "vm"
     );
     if !takes_words && let Some(word) = rest.first() {
         bail!("{verb} takes no arguments, but got {word}\n\n{USAGE}");
@@ -102,7 +104,7 @@ fn run(words: &[String]) -> Result<()> {
         "docker-py" => docker_py::run(rest),
         "fuzz" => fuzz::run(rest),
         "sim" => sim::run(rest),
-        "vm" => vm::run(),
+        "vm" => vm::run(rest),
         "help" | "-h" | "--help" => {
             println!("{USAGE}");
             Ok(())

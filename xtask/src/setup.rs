@@ -6,7 +6,7 @@
 //! - [`python`]: environments of Python packages.
 //! - [`clients`]: programs that only tests use, and only if they can be had.
 
-mod apt;
+pub mod apt;
 pub mod clients;
 mod policy;
 pub mod python;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 use crate::process;
 use crate::workspace::cargo;
-use crate::{fuzz, setup, test, tidy};
+use crate::{fuzz, setup, test, tidy, vm};
 
 /// Runs the fastest checks first, so that simple mistakes are reported soon.
 pub fn run() -> Result<()> {
@@ -19,7 +19,8 @@ pub fn run() -> Result<()> {
     let strict = ["--locked", "--workspace", "--all-targets", "--", "--deny", "warnings"];
     process::run(cargo().arg("clippy").args(strict))?;
     dependencies()?;
-    test::run(&[])
+    test::run(&[])?;
+    vm::smoke_test()
 }
 
 /// Checks the dependencies: their licences, sources and known faults.

@@ -68,6 +68,9 @@ pub struct Dependency {
 pub struct Metadata {
     pub packages: Vec<Package>,
     pub target: PathBuf,
+    /// Sorted names of the binaries that a host needs: those of the default members under
+    /// `crates/`. Packages and the test VM both install exactly these.
+    pub binaries: Vec<String>,
 }
 
 /// Reads the packages of the workspace.
@@ -95,7 +98,22 @@ fn parse(value: &Value) -> Result<Metadata> {
     let list = value["packages"].as_array().context("there are no packages")?;
     let mut packages: Vec<Package> = list.iter().map(|package| read(package, &root)).collect();
     packages.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(Metadata { packages, target: PathBuf::from(string(&value["target_directory"])) })
+    let defaults = array(&value["workspace_default_members"]);
+    let shipped = list.iter().filter(|package| {
+        defaults.contains(&package["id"]) && read(package, &root).folder.starts_with("crates/")
+    });
+    let mut binaries: Vec<String> = shipped.flat_map(binaries_of).collect();
+    binaries.sort();
+    Ok(Metadata { packages, target: PathBuf::from(string(&value["target_directory"])), binaries })
+}
+
+fn binaries_of(package: &Value) -> impl Iterator<Item = String> {
+    let targets = array(&package["targets"]).iter();
+    targets.filter(|target| target["kind"][0] == "bin").map(|target| string(&target["name"]))
+}
+
+fn array(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn read(package: &Value, root: &str) -> Package {
@@ -139,5 +157,18 @@ mod tests {
             }]
         );
         assert_eq!(metadata.target, PathBuf::from("/w/target"));
+    }
+
+    #[test]
+    fn shipped_binaries_are_those_of_default_members_under_crates() {
+        let package = |id: &str, directory: &str| {
+            serde_json::json!({
+                "id": id, "name": id, "manifest_path": format!("/w/{directory}/Cargo.toml"),
+                "targets": [{"kind": ["lib"], "name": id}, {"kind": ["bin"], "name": format!("{id}d")}]})
+        };
+        let described = serde_json::json!({
+            "workspace_root": "/w", "workspace_default_members": ["a", "demo"],
+            "packages": [package("a", "crates/a"), package("b", "crates/b"), package("demo", "deploy/demo")]});
+        assert_eq!(parse(&described).unwrap().binaries, ["ad"]);
     }
 }

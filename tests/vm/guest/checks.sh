@@ -1,76 +1,101 @@
-# Functions that the parts share. Sourced by main.sh.
+# Assertions for the suites. None of them accepts an empty expected value, so a check cannot pass
+# because the command that should have produced the value failed.
 
-GROUPS=/sys/fs/cgroup
+FAILED_MARKER=/tmp/suite-failed
 
-# check NAME COMMAND…: passes if the command does; else what it said is shown.
+# fail NAME DETAILS: reports a failed check.
+fail() {
+    touch $FAILED_MARKER
+    echo "FAIL $1: $(echo "$2" | tail -n 12 | tr '\n' '|')"
+    return 1
+}
+
+# check NAME COMMAND...: passes if the command succeeds; otherwise prints its output.
 check() {
-    name=$1
+    check_name=$1
     shift
-    if said=$("$@" 2>&1); then
-        echo "PASS $name"
+    if check_output=$("$@" 2>&1); then
+        echo "PASS $check_name"
     else
-        echo "FAIL $name: $(echo "$said" | tail -n 12 | tr '\n' '|')"
+        fail "$check_name" "$check_output"
     fi
 }
 
-# is WANTED TEXT: both are the same.
-is() {
-    [ "$1" = "$2" ] || { echo "want '$1', got '$2'"; return 1; }
+# require NAME COMMAND...: like check, but a failure aborts the suite.
+require() {
+    check "$@" || exit 1
 }
 
-# file_is WANTED FILE
-file_is() {
-    is "$1" "$(cat "$2")"
+not_empty() {
+    [ -n "$1" ] || { echo "the expected value is empty"; return 1; }
 }
 
-# has WORD TEXT: the text contains the word.
-has() {
-    case $2 in *"$1"*) ;; *) echo "no '$1' in '$2'"; return 1 ;; esac
+# equals EXPECTED ACTUAL
+equals() {
+    not_empty "$1" || return
+    [ "$1" = "$2" ] || { echo "expected '$1', got '$2'"; return 1; }
 }
 
-# within SECONDS COMMAND…: the command succeeds before the time is over.
-within() {
-    patience=$1
+# file_equals EXPECTED FILE
+file_equals() {
+    equals "$1" "$(cat "$2")"
+}
+
+# contains SUBSTRING TEXT
+contains() {
+    not_empty "$1" || return
+    case $2 in *"$1"*) ;; *) echo "expected '$1' in '$2'"; return 1 ;; esac
+}
+
+# has_line LINE TEXT: one line of the text is exactly LINE.
+has_line() {
+    not_empty "$1" || return
+    echo "$2" | grep -qxF -- "$1" || { echo "expected the line '$1' in '$2'"; return 1; }
+}
+
+# prints SUBSTRING COMMAND...: the command succeeds and its output contains the substring.
+prints() {
+    expected=$1
     shift
-    end=$(($(cut -d. -f1 /proc/uptime) + patience))
-    until said_last=$("$@" 2>&1); do
-        if [ "$(cut -d. -f1 /proc/uptime)" -ge $end ]; then
-            echo "not within $patience s: $said_last"
+    output=$("$@" 2>&1) || { echo "$output"; return 1; }
+    contains "$expected" "$output"
+}
+
+# fails_with SUBSTRING COMMAND...: the command fails and its output contains the substring.
+fails_with() {
+    expected=$1
+    shift
+    output=$("$@" 2>&1) && { echo "unexpected success: $output"; return 1; }
+    contains "$expected" "$output"
+}
+
+# process_exists PID
+process_exists() {
+    not_empty "$1" && test -d "/proc/$1"
+}
+
+# within SECONDS COMMAND...: retries the command until it succeeds or the timeout expires.
+within() {
+    timeout=$1
+    shift
+    deadline=$(($(cut -d. -f1 /proc/uptime) + timeout))
+    until last_output=$("$@" 2>&1); do
+        if [ "$(cut -d. -f1 /proc/uptime)" -ge $deadline ]; then
+            echo "timed out after $timeout s: $last_output"
             return 1
         fi
         sleep 0.3
     done
 }
 
-# daemon GROUP OPTION…: starts swarmd in this group, as a service manager does; its pid in $swarmd.
-daemon() {
-    group=$GROUPS/$1
-    shift
-    sh -c 'echo 0 >"$0/cgroup.procs" && exec swarmd "$@"' "$group" "$@" >>/tmp/swarmd.log 2>&1 &
-    swarmd=$!
-}
-
-# A slow machine under emulation must not take its own silence for its death.
-make_cluster() {
-    swarmctl init --advertise-addr 198.18.0.1 --dispatcher-heartbeat 60s
-}
-
-# group_of PID: its path, without a leading slash.
-group_of() {
-    sed -n 's,^0::/,,p' "/proc/$1/cgroup"
-}
-
-# running SERVICE: it has a running task.
-running() {
-    has Running "$(swarmctl service ps --format '{{.CurrentState}}' "$1")"
-}
-
-# says SERVICE TEXT: the text is in its log.
-says() {
-    has "$2" "$(swarmctl service logs "$1" 2>&1)"
-}
-
-# empty_group FOLDER: there is no group below this one.
-empty_group() {
-    is "" "$(find "$1" -mindepth 1 -type d)"
+# engine_tests [FILTER...]: runs the engine's test binary and reports each test as a check.
+engine_tests() {
+    /vm/engine-tests --test-threads 2 --show-output "$@" >/tmp/engine-tests.log 2>&1
+    engine_status=$?
+    sed -n 's/^test \(.*\) \.\.\. ok$/PASS engine: \1/p' /tmp/engine-tests.log
+    grep '^skipped: ' /tmp/engine-tests.log | sort | uniq -c
+    if [ $engine_status -ne 0 ] || ! grep -q '^test .* ok$' /tmp/engine-tests.log; then
+        sed -n '/^failures:/,$s/^/    /p' /tmp/engine-tests.log
+        fail "engine tests" "$(tail -n 12 /tmp/engine-tests.log)"
+    fi
 }

@@ -1,7 +1,7 @@
-# Second stage of the test machine: what systemd would have prepared, then every check, then off.
-# Each line that begins with PASS or FAIL is one check; DONE is the last word.
+# Prepares the VM as systemd would, runs the suites named in $SUITES (comma-separated) and powers off.
+# Each check prints one line that starts with PASS or FAIL. DONE marks a complete run.
 export PATH=/usr/local/bin:/bin:/sbin HOME=/root
-trap 'echo "DONE"; poweroff -f' EXIT
+trap 'poweroff -f' EXIT
 
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
@@ -13,7 +13,7 @@ mount -t cgroup2 -o nsdelegate cgroup2 /sys/fs/cgroup
 mount -t tmpfs tmpfs /run
 hostname machine
 for module in dummy overlay veth bridge br_netfilter vxlan tun nf_tables; do
-    modprobe "$module" || echo "no module $module"
+    modprobe "$module" || echo "FAIL load the kernel module $module"
 done
 ip link set lo up
 ip link add uplink type dummy
@@ -21,6 +21,18 @@ ip address add 198.18.0.1/24 dev uplink
 ip link set uplink up
 
 . /vm/checks.sh
-for part in /vm/part-*.sh; do
-    . "$part"
+. /vm/daemon.sh
+for suite in $(echo "$SUITES" | tr , ' '); do
+    echo "--- suite $suite"
+    : >$DAEMON_LOG
+    rm -f $FAILED_MARKER
+    # A subshell, so that `require` can abort one suite.
+    (. "/vm/suites/$suite.sh" && touch /tmp/suite-completed)
+    rm /tmp/suite-completed 2>/dev/null || fail "suite $suite" "aborted"
+    if [ -e $FAILED_MARKER ]; then
+        echo "--- last lines of the daemon's log"
+        tail -n 60 $DAEMON_LOG | sed 's/^/    /'
+    fi
+    reset_daemon
 done
+echo DONE

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::tree::{INSTALLER, PROGRAMS, Tree, UNIT};
+use super::tree::{INSTALLER, Tree, UNIT};
 use crate::{process, workspace};
 
 /// The scripts that dpkg runs on the host.
@@ -64,7 +64,7 @@ Description: clusters of containers: hosts, services and stacks
 /// The version of the C library that the programs need.
 fn newest_glibc(programs: &Path) -> Result<String> {
     let mut newest = Vec::new();
-    for program in PROGRAMS {
+    for program in workspace::metadata()?.binaries {
         let symbols =
             process::capture(Command::new("objdump").arg("-T").arg(programs.join(program)))?;
         newest.extend(glibc_versions(&symbols));

@@ -9,9 +9,6 @@ use anyhow::{Context, Result, bail};
 
 use crate::{process, workspace};
 
-/// The daemon and its client.
-pub const PROGRAMS: [&str; 6] =
-    ["swarmctl", "swarmd", "swarmd-names", "swarmd-shim", "swarmd-sockets", "swarmd-tunnel"];
 /// Shells, and where each looks for completions below the prefix.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/swarmctl"),
@@ -46,8 +43,8 @@ impl Tree {
             }
             fs::create_dir_all(folder)?;
         }
-        for program in PROGRAMS {
-            tree.add_program(programs, program, &symbols)?;
+        for binary in workspace::metadata()?.binaries {
+            tree.add_program(programs, &binary, &symbols)?;
         }
         tree.add_texts()?;
         let deploy = workspace::root().join("deploy");

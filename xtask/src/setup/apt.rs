@@ -11,21 +11,26 @@ use crate::process;
 /// Installs packages. The lists are updated first if they lack one of these.
 pub fn install(packages: &[&str]) -> Result<()> {
     if !packages.iter().all(|package| is_listed(package)) {
-        process::run(apt().args(["update", "-q"])).context("refresh the lists of packages")?;
+        update()?;
     }
     let words = ["install", "-q", "--yes", "--no-install-recommends"];
     if process::run(apt().args(words).args(packages)).is_ok() {
         return Ok(());
     }
     // Lists that are there may be too old to name files that still exist.
-    process::run(apt().args(["update", "-q"])).context("refresh the lists of packages")?;
+    update()?;
     process::run(apt().args(words).args(packages))
+}
+
+/// Updates the package lists.
+pub fn update() -> Result<()> {
+    process::run(apt().args(["update", "-q"])).context("update the package lists")
 }
 
 /// Unpacks the first of these packages that there is into `folder`. Nothing is installed, and nothing of it is started.
 pub fn unpack(packages: &[&str], folder: &Path) -> Result<()> {
     if download(packages, folder).is_err() {
-        process::run(apt().args(["update", "-q"])).context("refresh the lists of packages")?;
+        update()?;
         download(packages, folder)?;
     }
     extract(folder)

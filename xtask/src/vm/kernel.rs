@@ -1,0 +1,59 @@
+//! The test VM's kernel: Debian's current cloud kernel, unpacked into the target directory. It is
+//! never installed, because that would change how this machine boots.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::process;
+use crate::setup::apt;
+
+/// Metapackage that depends on the current kernel package.
+const METAPACKAGE: &str = "linux-image-cloud-amd64";
+
+/// Returns the root of the unpacked kernel package beneath `directory`, downloading it if needed.
+pub fn fetch(directory: &Path) -> Result<PathBuf> {
+    // Package lists may be missing, or may name a kernel that the archive no longer has.
+    unpack_current(directory).or_else(|_| {
+        apt::update()?;
+        unpack_current(directory)
+    })
+}
+
+fn unpack_current(directory: &Path) -> Result<PathBuf> {
+    let args = ["depends", "--important", METAPACKAGE];
+    let depends = process::capture(Command::new("apt-cache").args(args))?;
+    let package = package_name(&depends).context("the package lists contain no kernel")?;
+    let unpacked = directory.join(package);
+    if unpacked.is_dir() {
+        return Ok(unpacked);
+    }
+    let partial = directory.join("partial");
+    if partial.exists() {
+        fs::remove_dir_all(&partial).context("remove an interrupted kernel download")?;
+    }
+    fs::create_dir_all(&partial).with_context(|| format!("create {}", partial.display()))?;
+    apt::unpack(&[package], &partial)?;
+    fs::rename(&partial, &unpacked).with_context(|| format!("create {}", unpacked.display()))?;
+    Ok(unpacked)
+}
+
+/// Parses the output of `apt-cache depends`.
+fn package_name(depends: &str) -> Option<&str> {
+    let mut packages = depends.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
+    packages.find(|package| package.starts_with("linux-image-"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kernel_package_is_the_dependency_of_the_metapackage() {
+        let depends = "linux-image-cloud-amd64\n  Depends: linux-image-6.1.0-49-cloud-amd64\n";
+        assert_eq!(package_name(depends), Some("linux-image-6.1.0-49-cloud-amd64"));
+        assert_eq!(package_name("linux-image-cloud-amd64\n  Depends: linux-base\n"), None);
+    }
+}
