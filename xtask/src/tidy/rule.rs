@@ -16,6 +16,7 @@ mod paths;
 mod purity;
 mod size;
 mod sleeps;
+mod threat_model;
 mod unsafety;
 
 use super::source::Source;
@@ -54,6 +55,7 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     found.extend(imports::check(packages));
     found.extend(foreign::check(packages));
     found.extend(docs::check(tree, packages));
+    found.extend(threat_model::check(tree));
     found
 }
 
