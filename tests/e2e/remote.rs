@@ -1,6 +1,8 @@
 //! `swarmctl` from a machine that is in no cluster: how it gets there, and what each role may do. The nodes of a lab have
 //! networks of their own, and the test is in none of them.
 
+mod operator;
+
 use std::fs::Permissions;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -121,7 +123,7 @@ fn each_role_may_do_what_it_is_for_and_no_more() {
     let create = format!("service create -d --label {STACK} --name shop_db -p 5432:80 busybox");
     eventually("the managers know whose the port is", || {
         let outcome = outside.ctl("ops", &create);
-        if outcome.stderr.contains("port 5432 may stand for") {
+        if outcome.stderr.contains("port 5432 is used by a process") {
             return Ok(());
         }
         outside.ctl("ops", "service rm shop_db");

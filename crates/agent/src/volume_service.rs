@@ -71,7 +71,7 @@ fn of(volume: volume::Volume) -> Volume {
 }
 
 fn status(error: EngineError) -> Status {
-    let text = error.to_string();
+    let text = swarm_api::text::error_message(&error);
     match error {
         EngineError::VolumeNotFound(_) => Status::not_found(format!("{text} on this node")),
         EngineError::VolumeInUse { .. } => Status::failed_precondition(text),

@@ -2,6 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+/// Maximum encoded size of the spec of any object, including its labels and data.
+pub const OBJECT_BYTES: usize = 1 << 20;
+/// Maximum length of an error message in an API response, in bytes.
+pub const ERROR_BYTES: usize = 4 << 10;
 /// A secret has fewer bytes than this, as with Docker.
 pub const SECRET_BYTES: usize = 500 << 10;
 /// A config has fewer bytes than this.

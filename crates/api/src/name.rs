@@ -65,10 +65,10 @@ pub fn is_node_network(name: &str) -> bool {
 /// A service's name becomes a DNS label: at most 63 characters.
 pub fn service(name: &str) -> Result<(), NameError> {
     if !DNS.is_match(name) {
-        return Err(NameError::NotDns(name.into()));
+        return Err(NameError::NotDns(quoted(name)));
     }
     if name.len() > 63 {
-        return Err(NameError::TooLong(name.into()));
+        return Err(NameError::TooLong(quoted(name)));
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ pub fn file(name: &str) -> Result<(), NameError> {
     if name.len() <= 64 && FILE.is_match(name) {
         Ok(())
     } else {
-        Err(NameError::NotFile(name.into()))
+        Err(NameError::NotFile(quoted(name)))
     }
 }
 
@@ -110,7 +110,7 @@ fn quoted(name: &str) -> String {
 /// A network's name: as [`local`], but one letter is enough.
 pub fn network(name: &str) -> Result<(), NameError> {
     let is_letter = name.len() == 1 && name.chars().all(|c| c.is_ascii_alphanumeric());
-    if is_letter || local(name).is_ok() { Ok(()) } else { Err(NameError::NotNetwork(name.into())) }
+    if is_letter || local(name).is_ok() { Ok(()) } else { Err(NameError::NotNetwork(quoted(name))) }
 }
 
 /// A volume's name.
@@ -118,7 +118,7 @@ pub fn local(name: &str) -> Result<(), NameError> {
     if name.len() <= 255 && LOCAL.is_match(name) {
         Ok(())
     } else {
-        Err(NameError::NotLocal(name.into()))
+        Err(NameError::NotLocal(quoted(name)))
     }
 }
 
@@ -152,6 +152,15 @@ mod tests {
         assert!(local("data").is_ok() && local("d").is_err() && local("a/b").is_err());
         assert!(network("net").is_ok() && network("n").is_ok());
         assert!(network("").is_err() && network("-").is_err() && network("a/b").is_err());
+    }
+
+    #[test]
+    fn errors_truncate_the_rejected_name() {
+        for name in ["a".repeat(5000), "/".repeat(5000)] {
+            for check in [service, file, host, hostname, network, local] {
+                assert!(check(&name).unwrap_err().to_string().len() < 300);
+            }
+        }
     }
 
     #[test]

@@ -1,12 +1,44 @@
-//! Stacks. Docker's label tells which stack an object belongs to.
+//! Stack membership and name ownership. Docker's label assigns an object to a stack, and a stack
+//! owns the names that start with `STACK_`.
+
+use std::collections::BTreeMap;
 
 use crate::generated::Annotations;
 
 /// Names the stack.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+/// Marks the service and secrets of the cluster registry, which are system objects.
+pub const REGISTRY_LABEL: &str = "swarm.registry";
+/// Name of the cluster registry's service and default volume. Its secrets are `registry.*`.
+pub const REGISTRY_NAME: &str = "registry";
 
 /// The stack that an object belongs to; empty if it belongs to none.
 pub fn of(annotations: Option<&Annotations>) -> &str {
     let stack = annotations.and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL));
     stack.map_or("", String::as_str)
+}
+
+/// Whether these labels mark a system object, which only admins may change or use.
+pub fn is_system(labels: Option<&BTreeMap<String, String>>) -> bool {
+    labels.is_some_and(|labels| labels.contains_key(REGISTRY_LABEL))
+}
+
+/// Returns the part of `name` after `STACK_`. Ignores ASCII case, as DNS does. The empty stack
+/// name has no prefix.
+pub fn strip_prefix<'a>(name: &'a str, stack: &str) -> Option<&'a str> {
+    let (head, tail) = name.split_at_checked(stack.len())?;
+    tail.strip_prefix('_').filter(|_| !stack.is_empty() && head.eq_ignore_ascii_case(stack))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_at_an_underscore_and_ignores_case() {
+        assert_eq!(strip_prefix("Shop_db_1", "shop"), Some("db_1"));
+        for (name, stack) in [("shop", "shop"), ("shops_db", "shop"), ("_db", ""), ("ä_", "a")] {
+            assert_eq!(strip_prefix(name, stack), None, "{name}");
+        }
+    }
 }

@@ -19,6 +19,13 @@ pub fn shorten(text: &mut String, max: usize) {
     *text = format!("{}{GAP}{}", &text[..head], &text[tail..]);
 }
 
+/// Formats an error for an API response, shortened to [`crate::limits::ERROR_BYTES`].
+pub fn error_message(error: &impl std::fmt::Display) -> String {
+    let mut message = error.to_string();
+    shorten(&mut message, crate::limits::ERROR_BYTES);
+    message
+}
+
 /// Escapes control characters, which a terminal would obey. Line ends and tabs stay.
 pub fn printable(text: &str) -> Cow<'_, str> {
     if !text.contains(is_obeyed) {

@@ -9,6 +9,7 @@ mod ls;
 mod obsolete;
 mod plan;
 mod ps;
+mod quota;
 mod rm;
 mod rotate;
 mod services;
@@ -44,6 +45,9 @@ pub enum StackCommand {
     Ls(ls::LsFlags),
     /// List the tasks of a stack
     Ps(ps::PsFlags),
+    /// Manage the resource limits for operators
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Remove stacks
     #[command(aliases = ["remove", "down"])]
     Rm(rm::RmFlags),
@@ -60,6 +64,7 @@ impl StackCommand {
             Self::Logs(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
+            Self::Quota(command) => command.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
             Self::Services(flags) => flags.run(client).await,
         }

@@ -7,6 +7,10 @@ use arc_swap::ArcSwap;
 
 use crate::zone::Zone;
 
+/// Takes the place of a stack name for names that every container can resolve, but only if none of
+/// its networks has the name otherwise. It is not a valid stack name.
+pub const FALLBACK_STACK: &str = "*";
+
 type Table = HashMap<String, Entry>;
 
 /// The zone of a network, and the names that only containers of one stack have there.
@@ -49,12 +53,14 @@ impl Catalog {
         network_ids.iter().filter_map(|id| Some(table.get(id)?.zone.clone())).collect()
     }
 
-    /// The zones for a container of `stack` in these networks. The names of its own stack come before all others.
+    /// The zones for a container of `stack` in these networks. The names of its own stack come before all others, and
+    /// fallback names after them.
     pub fn seen_from(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
         let entries = || network_ids.iter().filter_map(|id| table.get(id));
         let own = entries().filter_map(|entry| entry.stacks.get(stack));
-        own.chain(entries().map(|entry| &entry.zone)).cloned().collect()
+        let fallback = entries().filter_map(|entry| entry.stacks.get(FALLBACK_STACK));
+        own.chain(entries().map(|entry| &entry.zone)).chain(fallback).cloned().collect()
     }
 
     /// Ids of the networks that have a zone.

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use serde_json::json;
-use swarm_api::{InfoResponse, LocalState, NodeRole};
+use swarm_api::{InfoResponse, LocalState, NodeRole, text};
 use swarm_client::CallError;
 use swarm_containers::ContainersError;
 use swarm_engine::EngineError;
@@ -190,7 +190,7 @@ fn not_a_manager(info: &InfoResponse) -> String {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        let mut told = json!({ "message": self.message });
+        let mut told = json!({ "message": text::error_message(&self) });
         if let Some(code) = self.exit_code {
             told["exitCode"] = json!(code);
         }

@@ -33,6 +33,7 @@ mod secret;
 mod secret_config;
 mod service;
 pub(crate) mod snapshot;
+mod stack_quota;
 mod subject;
 mod task;
 #[cfg(test)]
@@ -99,6 +100,9 @@ control! {
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove;
     get_registry(GetRegistryRequest) -> GetRegistryResponse = registry::get;
     set_registry(SetRegistryRequest) -> SetRegistryResponse = registry::set;
+    list_stack_quotas(ListStackQuotasRequest) -> ListStackQuotasResponse = stack_quota::list;
+    set_stack_quota(SetStackQuotaRequest) -> SetStackQuotaResponse = stack_quota::set;
+    remove_stack_quota(RemoveStackQuotaRequest) -> RemoveStackQuotaResponse = stack_quota::remove;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

@@ -50,6 +50,8 @@ use session::{Session, Sessions};
 use status::Report;
 
 pub use content::{Key, assignments_of};
+#[cfg(test)]
+pub(crate) use endpoint::endpoints_of;
 pub(crate) use status::record;
 
 /// An agent with this answer registers anew: its session is not the present one.

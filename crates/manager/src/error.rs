@@ -1,6 +1,6 @@
 //! Reasons for refused requests, and the gRPC status of each. The message is one line that tells the user what to do.
 
-use swarm_api::{ErrorReason, request_id};
+use swarm_api::{ErrorReason, request_id, text};
 use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
 
@@ -75,7 +75,8 @@ impl From<ResolveError> for ApiError {
 
 impl From<ApiError> for Status {
     fn from(refusal: ApiError) -> Self {
-        let text = refusal.to_string();
+        // Messages quote the request, which may be megabytes long.
+        let text = text::error_message(&refusal);
         match refusal {
             ApiError::Invalid(_) => Self::invalid_argument(text),
             ApiError::NotFound(_) => Self::not_found(text),

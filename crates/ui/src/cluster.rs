@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, HashMap};
 use swarm_api::object::Stored;
 use swarm_api::order::natural;
 use swarm_api::{
-    ChangeAction, Network, Node, Object, Service, Task, UsageSample, WatchEvent, stack,
+    ChangeAction, Network, Node, Object, Service, StackQuotaStatus, Task, UsageSample, WatchEvent,
+    stack,
 };
 
 /// All that pages show.
@@ -22,6 +23,8 @@ pub struct Cluster {
     pub networks: BTreeMap<String, Network>,
     /// The newest of each node, where the managers tell it.
     pub usage: BTreeMap<String, UsageSample>,
+    /// Stack quotas with their usage, by stack name.
+    pub quotas: BTreeMap<String, StackQuotaStatus>,
 }
 
 /// Tasks by the id of what they belong to.

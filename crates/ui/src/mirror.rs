@@ -13,8 +13,8 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use swarm_api::object::Stored;
 use swarm_api::{
     GetClusterRequest, GetUsageRequest, Kind, ListNetworksRequest, ListNodesRequest,
-    ListServicesRequest, ListTasksRequest, NodeRole, UsageSeries, WatchMessage, WatchRequest,
-    WatchSelector,
+    ListServicesRequest, ListStackQuotasRequest, ListTasksRequest, NodeRole, UsageSeries,
+    WatchMessage, WatchRequest, WatchSelector,
 };
 use swarm_client::{CallError, Client, ask};
 use tokio::sync::watch;
@@ -176,6 +176,7 @@ impl Shared {
             why = self.follow_changes(&mut changes) => why,
             why = self.confirm(&client) => why,
             never = self.follow_usage(&client) => match never {},
+            never = self.follow_quotas(&client) => match never {},
         }
     }
 
@@ -205,11 +206,12 @@ impl Shared {
             services: services.into_iter().map(|service| (service.id.clone(), service)).collect(),
             tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
             networks: networks.into_iter().map(|network| (network.id.clone(), network)).collect(),
-            usage: BTreeMap::new(),
+            ..Cluster::default()
         };
         self.change(|former| {
             let usage = std::mem::take(&mut former.usage);
-            *former = Cluster { usage, ..copy };
+            let quotas = std::mem::take(&mut former.quotas);
+            *former = Cluster { usage, quotas, ..copy };
         });
         Ok(changes)
     }
@@ -260,6 +262,22 @@ impl Shared {
                 Ok(Err(error)) => return error.to_string(),
                 Err(_) => return "no manager answers".to_owned(),
             }
+        }
+    }
+
+    /// Polls the stack quotas. After an error the last values stay: `confirm` reports outages.
+    async fn follow_quotas(&self, client: &Client) -> Infallible {
+        loop {
+            let request = async { ask!(client, list_stack_quotas, ListStackQuotasRequest {}) };
+            if let Ok(response) = request.await {
+                let quotas = response.quotas.into_iter().filter(|quota| !quota.stack.is_empty());
+                let quotas: BTreeMap<_, _> =
+                    quotas.map(|quota| (quota.stack.clone(), quota)).collect();
+                if self.cluster.read().quotas != quotas {
+                    self.change(|copy| copy.quotas = quotas);
+                }
+            }
+            sleep(USAGE).await;
         }
     }
 

@@ -91,8 +91,11 @@ fn name(
     let meant: BTreeSet<Ipv4Addr> =
         endpoint.virtual_ip.parse().map_or_else(|_| tasks(), |address| [address].into());
     let name = format!("{}.{}", endpoint.service_name, network.name);
+    // The probing container may be in another stack.
+    let exported = |name: &String| name.eq_ignore_ascii_case(&endpoint.service_name);
+    let is_visible = !endpoint.dns_scoped || endpoint.exported_names.iter().any(exported);
     // Another service may have the name of one that was removed.
-    (!meant.is_empty() && !endpoint.pending_delete).then_some((name, meant))
+    (!meant.is_empty() && !endpoint.pending_delete && is_visible).then_some((name, meant))
 }
 
 /// The addresses that must answer: those of the tasks, and the virtual address if there is one.

@@ -42,7 +42,7 @@ impl Images for ImageService {
         let ResolveImageRequest { reference, auth } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
         let parsed = swarm_api::image::ImageRef::parse(&reference)
-            .map_err(|e| Status::invalid_argument(e.to_string()))?;
+            .map_err(|e| Status::invalid_argument(text::error_message(&e)))?;
         let found = match self.engine.images().distribution(&reference, auth).await {
             Ok(found) => found,
             Err(error) => match self.digest_from_peers(&reference).await {

@@ -1,6 +1,7 @@
 //! Questions about clients.
 
-use crate::generated::{ApiClient, ClientRole};
+use crate::generated::{Annotations, ApiClient, ClientRole};
+use crate::stack;
 
 impl ClientRole {
     /// The role as users write it.
@@ -23,6 +24,12 @@ impl ApiClient {
             }
             ClientRole::Viewer => false,
         }
+    }
+
+    /// Whether it may change the object with these annotations. System objects are admin-only.
+    pub fn may_change_object(&self, annotations: Option<&Annotations>) -> bool {
+        let is_system = stack::is_system(annotations.map(|annotations| &annotations.labels));
+        self.may_change(stack::of(annotations)) && (!is_system || self.role() == ClientRole::Admin)
     }
 
     /// What it may change, in words.

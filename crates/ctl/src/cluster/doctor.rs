@@ -3,9 +3,10 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_api::quota::Resource;
 use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, Finding, ListServicesRequest, ListServicesResponse,
-    NodeDiagnosis, RunState,
+    ListStackQuotasRequest, NodeDiagnosis, RunState, StackQuotaStatus,
 };
 
 use crate::client::{Client, ask, local};
@@ -35,7 +36,13 @@ impl DoctorFlags {
             None
         };
         match listed {
-            Some(listed) => found.findings.extend(short_of_tasks(&listed)),
+            Some(listed) => {
+                found.findings.extend(short_of_tasks(&listed));
+                match ask!(client, list_stack_quotas, ListStackQuotasRequest {}) {
+                    Ok(listed) => found.findings.extend(listed.quotas.iter().flat_map(over_quota)),
+                    Err(error) => found.unchecked.push(format!("stack quotas: {error}")),
+                }
+            }
             None => {
                 let why = "whether services have all their tasks: only managers with a leader know";
                 found.unchecked.push(why.into());
@@ -69,6 +76,24 @@ fn short_of_tasks(listed: &ListServicesResponse) -> Vec<Finding> {
         })
     };
     listed.services.iter().filter_map(finding).collect()
+}
+
+/// Returns the resources of which a stack uses more than its quota. The shared quota is skipped: it also
+/// counts the admins' own services, and matters only to operators without `--stack`.
+fn over_quota(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
+    let is_over = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
+    Resource::ALL.into_iter().filter(is_over).map(|resource| {
+        let [used, limit] =
+            [quota.usage(resource), quota.limit(resource)].map(|n| resource.format(n));
+        let (stack, name) = (&quota.stack, resource.name());
+        Finding {
+            subject: format!("stack {stack}"),
+            problem: format!(
+                "{name} {used} exceeds its quota of {limit}: operators cannot add more"
+            ),
+            remedy: format!("reduce it, or run 'swarmctl stack quota set --{name} LIMIT {stack}'"),
+        }
+    })
 }
 
 fn is_healthy(found: &DiagnoseResponse) -> bool {
@@ -160,6 +185,19 @@ mod tests {
                         restart swarmd\nnot checked: anything on node w2";
         assert_eq!(pretty(&found), expected);
         assert_eq!(shape(&found)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
+    }
+
+    #[test]
+    fn a_stack_above_its_quota_is_reported() {
+        let replicas =
+            |count| Some(swarm_api::StackQuota { replicas: Some(count), ..Default::default() });
+        let problems = |stack: &str, used| {
+            let quota =
+                StackQuotaStatus { stack: stack.into(), limits: replicas(2), used: replicas(used) };
+            over_quota(&quota).map(|finding| finding.problem).collect::<Vec<_>>()
+        };
+        assert!(problems("shop", 3)[0].starts_with("replicas 3 exceeds its quota of 2"));
+        assert!(problems("shop", 2).is_empty() && problems("", 3).is_empty());
     }
 
     #[test]

@@ -7,9 +7,9 @@ use swarm_api::{ClusterRegistry, GetRegistryRequest};
 use crate::client::{Client, ask};
 
 /// Name of the service that runs it, and of the volume with its images.
-pub const NAME: &str = "registry";
+pub const NAME: &str = swarm_api::stack::REGISTRY_NAME;
 /// Label of what belongs to it.
-pub const LABEL: &str = "swarm.registry";
+pub const LABEL: &str = swarm_api::stack::REGISTRY_LABEL;
 
 /// The registry with its login.
 pub async fn registry(client: &Client) -> Result<ClusterRegistry> {

@@ -3,6 +3,7 @@
 
 mod base_version;
 mod disk_room;
+mod object_size;
 
 use std::collections::BTreeMap;
 
@@ -108,6 +109,7 @@ impl ControlContext {
 
     /// Refuses what the client may not write, and what there is no room for.
     fn check_written(&self, tx: &Transaction) -> Result<(), ApiError> {
+        object_size::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
         self.refuse_without_room(tx)
     }

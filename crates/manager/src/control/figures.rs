@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
-    Task, TaskState, UpdateState, UsageSample,
+    StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
 };
 use swarm_raft_store::{ReplicaFigures, View};
 
+use super::operator::quota;
 use super::service::counts;
 
 /// Services that are told of one by one. Of more, these are the first by name: whoever collects numbers pays for each name.
@@ -28,6 +29,8 @@ pub struct Figures {
     pub services: Vec<ServiceFigures>,
     /// Stored objects by kind.
     pub objects: Count<&'static str>,
+    /// Limits and usage of the stack quotas.
+    pub quotas: Vec<StackQuotaStatus>,
     pub raft: RaftFigures,
 }
 
@@ -82,6 +85,7 @@ impl Figures {
                 objects::<Secret>(view),
                 objects::<Config>(view),
             ]),
+            quotas: quota::statuses(view),
             raft,
         }
     }

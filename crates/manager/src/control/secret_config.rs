@@ -131,7 +131,7 @@ pub async fn update<T: SecretOrConfig>(
         .change(id, |tx| {
             let stored = tx.view().resolve::<T>(id)?;
             // Whether the data is another one tells what it is.
-            operator::check_known(context.client.as_ref(), tx.view(), stored)?;
+            operator::check_known(context.client.as_ref(), stored)?;
             let mut new = stored.relabelled(&wanted).map_err(|differences| {
                 ApiError::Invalid(format!(
                     "{} {}: only updates to labels are allowed, not to its {}",

@@ -9,6 +9,8 @@ use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, stored_cluster};
+use super::operator::dns_scope;
+use super::operator::update::require_private_userns;
 use super::{filter, redact};
 use crate::error::ApiError;
 use crate::reconcile;
@@ -49,7 +51,7 @@ pub async fn change(
         }
         let mut ids = Vec::new();
         for service in &made {
-            create_one(tx, service.clone(), now)?;
+            create_one(context, tx, service.clone(), now)?;
             ids.push(service.id.clone());
         }
         for update in &updates {
@@ -79,8 +81,28 @@ fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, Api
     })
 }
 
-fn create_one(tx: &mut Transaction, mut service: Service, now: i64) -> Result<(), ApiError> {
-    service.spec = Some(resolve::service(tx.view(), service.spec.take().unwrap_or_default())?);
+/// Returns a requested spec as it is stored: with ids, and with the settings that the client's role
+/// requires. `stored` is the service that it updates.
+fn admit(
+    context: &ControlContext,
+    view: &View,
+    stored: Option<&Service>,
+    spec: ServiceSpec,
+) -> Result<ServiceSpec, ApiError> {
+    let mut spec = resolve::service(view, spec)?;
+    let before = stored.and_then(|service| service.spec.as_ref());
+    require_private_userns(context.client.as_ref(), before, &mut spec)?;
+    Ok(spec)
+}
+
+fn create_one(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    mut service: Service,
+    now: i64,
+) -> Result<(), ApiError> {
+    service.spec = Some(admit(context, tx.view(), None, service.spec.take().unwrap_or_default())?);
+    dns_scope::refresh(context.client.as_ref(), None, &mut service);
     if service.is_job() && service.schedule().is_none() {
         job::begin(&mut service, now, "");
     }
@@ -124,6 +146,7 @@ fn without_history(service: &Service) -> Service {
         released_version: service.released_version,
         scale_steps: service.scale_steps.clone(),
         registry_auth: None,
+        dns_scope: service.dns_scope.clone(),
     }
 }
 
@@ -163,10 +186,10 @@ impl Update {
     }
 
     /// Whether the service is already as the update asks for. An update that was paused goes on when its spec is written again.
-    fn changes_nothing(&self, view: &View) -> Result<bool, ApiError> {
+    fn changes_nothing(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
         let Some(spec) = &self.spec else { return Ok(false) };
         let stored = view.resolve::<Service>(&self.request.service_id)?;
-        let is_same = stored.spec == Some(resolve::service(view, spec.clone())?);
+        let is_same = stored.spec == Some(admit(context, view, Some(stored), spec.clone())?);
         Ok(is_same && !stored.is_update_paused())
     }
 
@@ -180,20 +203,19 @@ impl Update {
         let stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
         let id = stored.id.clone();
         let auth = &self.request.registry_auth;
-        let mut changed = match &self.spec {
+        let spec = self.spec.clone().map(|spec| admit(context, tx.view(), Some(&stored), spec));
+        let mut changed = match spec.transpose()? {
             // New credentials for an unchanged spec replace no task and add no version.
-            Some(spec)
-                if auth.is_some()
-                    && stored.spec == Some(resolve::service(tx.view(), spec.clone())?) =>
-            {
+            Some(spec) if auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
                 // An update that was paused goes on, as missing credentials may have been the reason.
                 let status = stored.update_status.clone().filter(|_| !stored.is_update_paused());
                 Service { update_status: status, ..stored }
             }
-            Some(spec) => changed(tx, stored, spec, now)?,
-            None => rolled_back(tx, stored, self.request.rollback_to, now)?,
+            Some(spec) => changed(stored, spec, now)?,
+            None => rolled_back(context, tx, stored, self.request.rollback_to, now)?,
         };
         changed.registry_auth = auth.clone().or(changed.registry_auth);
+        dns_scope::refresh(context.client.as_ref(), tx.view().get(&id), &mut changed);
         refuse_lost(tx.view(), &changed)?;
         refuse_forbidden(tx.view(), &changed)?;
         context.expect_version(tx.view(), &mut changed, self.request.version);
@@ -203,10 +225,14 @@ impl Update {
 }
 
 /// Ids of the services that are already as their updates ask for.
-pub fn unchanged(view: &View, updates: &[UpdateServiceRequest]) -> Result<Vec<String>, ApiError> {
+pub fn unchanged(
+    context: &ControlContext,
+    view: &View,
+    updates: &[UpdateServiceRequest],
+) -> Result<Vec<String>, ApiError> {
     let mut unchanged = Vec::new();
     for request in updates {
-        if Update::of(request.clone())?.changes_nothing(view)? {
+        if Update::of(request.clone())?.changes_nothing(context, view)? {
             unchanged.push(request.service_id.clone());
         }
     }
@@ -255,13 +281,7 @@ fn required(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
     spec.ok_or_else(|| ApiError::Invalid("a service needs a spec".into()))
 }
 
-fn changed(
-    tx: &Transaction,
-    mut service: Service,
-    spec: &ServiceSpec,
-    now: i64,
-) -> Result<Service, ApiError> {
-    let spec = resolve::service(tx.view(), spec.clone())?;
+fn changed(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service, ApiError> {
     let name = spec.name();
     if name != service.name() {
         return Err(ApiError::NotBuilt(format!(
@@ -304,6 +324,7 @@ fn rerun(service: &mut Service, before: &ServiceSpec, now: &ServiceSpec, time: i
 /// Rolls back to the version of this number. For 0 the present spec and the previous one change places, so that a second
 /// rollback undoes the first.
 fn rolled_back(
+    context: &ControlContext,
     tx: &Transaction,
     mut service: Service,
     number: u64,
@@ -315,7 +336,7 @@ fn rolled_back(
         _ => revision::spec(&service, number),
     };
     // Secrets or networks of the former spec may have been removed.
-    let former = resolve::service(tx.view(), former.map_err(conflict)?)?;
+    let former = admit(context, tx.view(), Some(&service), former.map_err(conflict)?)?;
     service.previous_spec_version = service.spec_version;
     service.spec_version = service.version();
     // Dependencies were met when this spec ran before.

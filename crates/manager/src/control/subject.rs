@@ -6,6 +6,8 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
+use super::stack_quota;
+
 /// Services that one entry names.
 const NAMED: usize = 20;
 
@@ -33,6 +35,8 @@ subjects! { view;
     RemoveApiClientRequest(asked) => format!("client {}", asked.client);
     GetRegistryRequest(_asked) => "registry".into();
     SetRegistryRequest(_asked) => "registry".into();
+    SetStackQuotaRequest(asked) => stack_quota::subject(&asked.stack);
+    RemoveStackQuotaRequest(asked) => stack_quota::subject(&asked.stack);
     UpdateNodeRequest(asked) => node(view, &asked.node_id);
     RemoveNodeRequest(asked) => node(view, &asked.node);
     CreateServiceRequest(asked) => new::<Service>(asked.spec.as_ref().map(ServiceSpec::name));

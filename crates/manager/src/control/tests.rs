@@ -213,6 +213,32 @@ async fn spare_managers_out_of_range_are_refused_with_the_range() {
 }
 
 #[tokio::test]
+async fn labels_count_towards_the_size_limit_of_every_object() {
+    let context = context().await;
+    let labels = [("large".to_owned(), "x".repeat(limits::OBJECT_BYTES))].into();
+    let annotations = Some(Annotations { name: "large".into(), labels });
+    let data = b"x".to_vec();
+    let secret =
+        SecretSpec { annotations: annotations.clone(), data: data.clone(), ..Default::default() };
+    let config = ConfigSpec { annotations: annotations.clone(), data, ..Default::default() };
+    let network = NetworkSpec { annotations, ..Default::default() };
+    for error in [
+        secret::create(&context, CreateSecretRequest { spec: Some(secret) }).await.err(),
+        config::create(&context, CreateConfigRequest { spec: Some(config) }).await.err(),
+        network::create(&context, CreateNetworkRequest { spec: Some(network) }).await.err(),
+    ] {
+        assert!(error.unwrap().to_string().ends_with("more than the 1048576 allowed"));
+    }
+}
+
+#[tokio::test]
+async fn an_error_does_not_repeat_a_large_request() {
+    let request = GetServiceRequest { service: "x".repeat(1 << 20) };
+    let error = service::get(&context().await, request).await.unwrap_err();
+    assert!(Status::from(error).message().len() <= limits::ERROR_BYTES);
+}
+
+#[tokio::test]
 async fn data_outside_the_limits_is_refused() {
     let context = context().await;
     for data in [Vec::new(), vec![0; 500 << 10]] {

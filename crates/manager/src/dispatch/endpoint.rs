@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use swarm_api::{
-    Backend, EndpointAssignment, Network, NetworkAttachment, Node, PublishMode, Service,
+    Backend, DnsScope, EndpointAssignment, Network, NetworkAttachment, Node, PublishMode, Service,
     ServiceSpec, Task, TaskState, id, stack, template,
 };
 use swarm_raft_store::View;
@@ -134,10 +134,12 @@ fn known<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>> {
         ..ServiceSpec::default()
     };
     let id = service_id.to_owned();
-    Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, ..Service::default() }))
+    let is_scoped = view.tasks_of_service(service_id).any(|task| task.dns_scoped);
+    let dns_scope = is_scoped.then(DnsScope::default);
+    Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, dns_scope, ..Service::default() }))
 }
 
-fn endpoints_of(view: &View, service: &Service) -> Vec<EndpointAssignment> {
+pub(crate) fn endpoints_of(view: &View, service: &Service) -> Vec<EndpointAssignment> {
     let mut backends: BTreeMap<String, Vec<Backend>> = BTreeMap::new();
     for (network_id, backend) in
         view.tasks_of_service(&service.id).flat_map(|task| backends_of(view, task))
@@ -188,10 +190,19 @@ fn endpoint(
         known_ports: ports.iter().filter(|_| !on_ingress).cloned().collect(),
         lb_policy: asked.lb_policy,
         idle_timeout: asked.idle_timeout,
+        dns_scoped: service.dns_scope.is_some(),
+        exported_names: exported_names(service, &network_id),
         network_id,
         pending_delete: view.get::<Service>(&service.id).is_none(),
         stack: stack::of(annotations).to_owned(),
     }
+}
+
+/// Returns the names of a scoped service that other stacks can resolve on a network.
+fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
+    let Some(scope) = &service.dns_scope else { return Vec::new() };
+    let granted = scope.granted.iter().filter(|granted| granted.network_id == network_id);
+    scope.owned.iter().chain(granted.map(|granted| &granted.name)).cloned().collect()
 }
 
 /// The task on each network where it can be spoken with.

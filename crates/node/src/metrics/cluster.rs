@@ -1,6 +1,7 @@
 //! What each manager tells of the cluster, as it knows it. Queries take the most over all managers.
 
-use swarm_api::{UpdateState, UsageSample};
+use swarm_api::quota::{Resource, UNLIMITED};
+use swarm_api::{StackQuotaStatus, UpdateState, UsageSample};
 use swarm_docker_json::node::{availability, role, state};
 use swarm_docker_json::service::update_state;
 use swarm_docker_json::task;
@@ -15,6 +16,7 @@ const NANO: f64 = 1e9;
 pub fn metrics(figures: &Figures) -> Vec<Metric> {
     let mut metrics = of_objects(figures);
     metrics.extend(of_services(&figures.services));
+    metrics.extend(of_quotas(&figures.quotas));
     metrics.extend(of_raft(figures));
     metrics
 }
@@ -73,6 +75,22 @@ fn of_services(services: &[ServiceFigures]) -> Vec<Metric> {
             "What its tasks send. Only the leader knows.",
         )
         .by(["service"], used(|usage| usage.sent_rate as f64)),
+    ]
+}
+
+fn of_quotas(quotas: &[StackQuotaStatus]) -> Vec<Metric> {
+    let samples = |amount: fn(&StackQuotaStatus, Resource) -> u64| {
+        let all = quotas.iter().flat_map(|quota| Resource::ALL.map(|resource| (quota, resource)));
+        all.filter_map(move |(quota, resource)| {
+            let amount = Some(amount(quota, resource)).filter(|amount| *amount != UNLIMITED)?;
+            Some(([quota.stack.as_str(), resource.name()], resource.in_base_unit(amount)))
+        })
+    };
+    vec![
+        Metric::gauge("swarm_stack_quota_limit", "Limits of a stack's quota, unless unlimited.")
+            .by(["stack", "resource"], samples(StackQuotaStatus::limit)),
+        Metric::gauge("swarm_stack_quota_used", "Usage that counts against a stack's quota.")
+            .by(["stack", "resource"], samples(StackQuotaStatus::usage)),
     ]
 }
 

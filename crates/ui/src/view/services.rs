@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
+use swarm_api::StackQuotaStatus;
+use swarm_api::quota::Resource;
 use swarm_api::service_spec::Mode;
 use swarm_docker_json::words::{mode, ports, without_digest};
 
@@ -36,6 +38,9 @@ pub fn sheet(cluster: &Cluster) -> Sheet {
                 h2 {
                     @if name.is_empty() { "No stack" } @else { (name) }
                     " " small { (count(services.len(), "service")) }
+                    @if let Some(quota) = cluster.quotas.get(name) {
+                        " " small { (quota_usage(quota)) }
+                    }
                 }
                 table {
                     thead { tr {
@@ -49,6 +54,13 @@ pub fn sheet(cluster: &Cluster) -> Sheet {
         sheet.add_list(id, table, &rows);
     }
     sheet
+}
+
+/// Formats the usage and limit of each resource.
+fn quota_usage(quota: &StackQuotaStatus) -> String {
+    let usage = Resource::ALL
+        .map(|r| format!("{} {}/{}", r.name(), r.format(quota.usage(r)), r.format(quota.limit(r))));
+    format!("(quota: {})", usage.join(", "))
 }
 
 fn row(cluster: &Cluster, standing: &Standing<'_>) -> Markup {

@@ -3,14 +3,18 @@
 //! Each service contributes records. Several services may contribute the same one, so records are counted, and a name changes
 //! only when its last record goes or its first one comes.
 
+mod visibility;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_api::{Backend, Driver, EndpointAssignment, NetworkAssignment, PortConfig, port};
+use swarm_dns::catalog::FALLBACK_STACK;
 use swarm_dns::{Change, Server, Zone, normalised};
 use swarm_overlay_net::Ipv6Subnet;
 
+use self::visibility::Visibility;
 use crate::assignment::Assignments;
 use crate::networks::plan;
 
@@ -199,26 +203,37 @@ impl NetworkNames {
         Some(addresses.collect())
     }
 
-    /// The records of a service, for all containers, and once more for those of its own stack, where its names come first.
+    /// Returns the records of a service for each audience: its own stack, all containers, and as a fallback.
     fn records(&self, endpoint: &EndpointAssignment, own: &str) -> Records {
-        let records = self.service_records(endpoint, own);
-        let dotted = dotted_names(endpoint);
-        let is_for_all = |(key, _): &(Key, Value)| match key {
-            Key::Host(name) | Key::Former(name) => !dotted.contains(name),
-            Key::Name(_) | Key::Owner(_) | Key::Server(_) => true,
+        let visibility = Visibility::of(endpoint, &self.network);
+        let mut records = Records::new();
+        let mut add = |audience: &str, is_visible: &dyn Fn(&str) -> bool| {
+            for (key, value) in self.service_records(endpoint, own, is_visible) {
+                // Reverse lookups are answered from the common zone only.
+                if audience.is_empty() || !matches!(key, Key::Owner(_)) {
+                    records.insert(((audience.to_owned(), key), value));
+                }
+            }
         };
-        let own = records.iter().filter(|(key, _)| !matches!(key, Key::Owner(_)));
-        let own = own.map(|record| (endpoint.stack.clone(), record.clone()));
-        let own: Vec<_> = own.filter(|(stack, _)| !stack.is_empty()).collect();
-        let all = records.into_iter().filter(is_for_all);
-        let all = all.map(|record| (String::new(), record)).chain(own);
-        all.map(|(stack, (key, value))| ((stack, key), value)).collect()
+        add("", &|name| visibility.is_exported(name));
+        if !endpoint.stack.is_empty() {
+            add(&endpoint.stack, &|_| true);
+        }
+        if endpoint.dns_scoped {
+            add(FALLBACK_STACK, &|name| visibility.is_fallback(name));
+        }
+        records
     }
 
     /// The name and the aliases of a service lead to its virtual address, or without one to the tasks that take requests. Each
     /// task has a name of its own too. A task is found as soon as it has started, before it is ready: programs that form a
     /// cluster wait for each other.
-    fn service_records(&self, endpoint: &EndpointAssignment, own: &str) -> ServiceRecords {
+    fn service_records(
+        &self,
+        endpoint: &EndpointAssignment,
+        own: &str,
+        is_visible: &dyn Fn(&str) -> bool,
+    ) -> ServiceRecords {
         let mut records = ServiceRecords::new();
         let virtual_ip: Option<IpAddr> = endpoint.virtual_ip.parse().ok();
         let named: fn(String) -> Key =
@@ -230,7 +245,7 @@ impl NetworkNames {
             .filter_map(|task| task.address.parse().ok())
             .collect();
         let service = Some(&endpoint.service_name).filter(|name| !name.is_empty());
-        for name in service.into_iter().chain(&endpoint.aliases) {
+        for name in service.into_iter().chain(&endpoint.aliases).filter(|name| is_visible(name)) {
             let of_tasks = format!("tasks.{name}");
             records.extend([name, &of_tasks].map(|name| (named(normalised(name)), Value::Known)));
             if let Some(address) = virtual_ip {
@@ -254,11 +269,11 @@ impl NetworkNames {
         let tasks = tasks.into_iter().map(|task| (task, host));
         let stopping = stopping.into_iter().map(|task| (task, Key::Former as fn(String) -> Key));
         for ((task, address), host) in tasks.chain(stopping) {
-            if service.is_some() {
+            if service.is_some_and(|name| is_visible(name)) {
                 self.add_name(&mut records, Key::Name(normalised(&task.task_name)), address);
             }
             self.add_owner(&mut records, address, &task.task_name);
-            for name in &task.names {
+            for name in task.names.iter().filter(|name| is_visible(name)) {
                 self.add_name(&mut records, host(normalised(name)), address);
             }
         }
@@ -295,15 +310,6 @@ impl NetworkNames {
         };
         std::iter::once(address).chain(six)
     }
-}
-
-/// Hostnames with dots that the tasks of a stack have. Whoever is in another stack looks for a host elsewhere by such a name.
-fn dotted_names(endpoint: &EndpointAssignment) -> BTreeSet<String> {
-    if endpoint.stack.is_empty() {
-        return BTreeSet::new();
-    }
-    let names = endpoint.backends.iter().flat_map(|task| &task.names);
-    names.map(|name| normalised(name)).filter(|name| name.contains('.')).collect()
 }
 
 /// Each port that the service is known to have answers at `host`: by its name if it has one, and always by its number.

@@ -170,6 +170,10 @@ fn resolv_conf(
 
 fn mount(mount: &Mount, context: &Context) -> Result<engine::Mount, SpecError> {
     let source = template::expand(&mount.source, context)?;
+    // A label or hostname in a template must not lead out of the directory that the spec names.
+    if source != mount.source && source.split('/').any(|component| component == "..") {
+        return Err(SpecError::Invalid { what: "expanded mount source", value: source });
+    }
     let read_only = mount.read_only;
     let kind = match mount.r#type() {
         Type::Bind => engine::MountKind::Bind {
@@ -390,6 +394,17 @@ mod tests {
         let text = |index: usize| String::from_utf8(made.files[index].data.to_vec()).unwrap();
         assert_eq!(text(1), "3 slot 3 s3cret");
         assert_eq!(text(2), template);
+    }
+
+    #[test]
+    fn an_expanded_mount_source_cannot_contain_a_parent_component() {
+        let source = "/tenants/{{.Service.Labels.dir}}".to_owned();
+        let bind = Mount { r#type: Type::Bind.into(), source, ..Mount::default() };
+        for (dir, is_valid) in [("a..b", true), ("..", false), ("a/../../etc", false)] {
+            let service_labels = [("dir".to_owned(), dir.to_owned())].into();
+            let context = Context { service_labels, ..Context::default() };
+            assert_eq!(mount(&bind, &context).is_ok(), is_valid, "{dir}");
+        }
     }
 
     #[test]

@@ -72,7 +72,7 @@ async fn apply_all(context: &ControlContext, changes: Vec<Change>) -> Result<App
     let view = context.store.view();
     let gone = services.removed.iter().map(|r| Ok(view.resolve::<Service>(&r.service)?.id.clone()));
     let mut ids = gone.collect::<Result<Vec<_>, ApiError>>()?;
-    let unchanged_services = service::unchanged(&view, &services.updated)?;
+    let unchanged_services = service::unchanged(context, &view, &services.updated)?;
     let changed = service::change(context, services).await?.services;
     ids.extend(changed.into_iter().map(|service| service.id));
     Ok(Applied { affected: Affected::Services(ids), unchanged_services })

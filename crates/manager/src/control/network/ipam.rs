@@ -15,6 +15,8 @@ use crate::control::users;
 use crate::error::ApiError;
 use crate::reconcile::host_routes;
 
+/// Maximum number of subnets in a spec. They are compared pairwise.
+const MAX_SUBNETS: usize = 256;
 /// The smallest subnet has room for a gateway, a service, a node and three tasks.
 const LONGEST: u8 = 29;
 
@@ -26,6 +28,10 @@ const INGRESS_MAX: u64 = (1 << 16) - 2;
 /// Refuses subnets that cannot be right, naming the value.
 pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     let bad = |text: String| ApiError::Invalid(format!("network {name}: {text}"));
+    if spec.ipam.len() > MAX_SUBNETS {
+        let count = spec.ipam.len();
+        return Err(bad(format!("{count} subnets are more than the {MAX_SUBNETS} allowed")));
+    }
     let mut fours: Vec<Ipv4Net> = Vec::new();
     let mut sixes = 0;
     for config in &spec.ipam {

@@ -1,64 +1,62 @@
-//! Whose a volume is. Volumes have no label that counts: their names begin with that of their stack, and so may the name of
-//! another stack. What a name has in placeholders is only known on the node.
+//! Volume ownership. Volumes are not cluster objects, so only the name identifies the stack, and a
+//! name may be a template that is expanded on the node.
 
-use std::collections::BTreeSet;
-
-use swarm_api::mount::Type;
 use swarm_api::object::Stored;
 use swarm_api::*;
-use swarm_raft_store::View;
 
-use super::stack_of;
+use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_of};
+use super::{Operator, admin_only, out_of_scope};
+use crate::error::ApiError;
 
-/// Where the first placeholder of a name begins.
-const PLACEHOLDER: &str = "{{";
-
-/// Whether the volume `source` can only be one of `stack`. `is_foreign` tells the stacks whose volumes are meant for others.
-pub fn is_of_stack(
-    view: &View,
-    source: &str,
-    stack: &str,
-    is_foreign: impl Fn(&str) -> bool,
-) -> bool {
-    let own = format!("{stack}_");
-    let of_another = |other: &&str| {
-        other.starts_with(&own) && is_foreign(other) && meet(source, &format!("{other}_{{{{"))
-    };
-    let is_used = |service: &Service| {
-        let container = service.spec.as_ref().and_then(ServiceSpec::container);
-        let mounts = container.map_or(&[][..], |container| &container.mounts);
-        let mut volumes = mounts.iter().filter(|mount| mount.r#type() == Type::Volume);
-        // A name that begins with a placeholder could be any, and would leave nothing to anybody.
-        volumes.any(|m| !m.source.starts_with(PLACEHOLDER) && meet(source, &m.source))
-    };
-    source.starts_with(&own)
-        && !stacks(view).iter().any(of_another)
-        && !view.all::<Service>().any(|service| is_foreign(stack_of(service)) && is_used(service))
-}
-
-/// Whether two names may be those of one volume on some node.
-fn meet(one: &str, other: &str) -> bool {
-    let known = |name: &str| name.find(PLACEHOLDER);
-    match (known(one), known(other)) {
-        (None, None) => one == other,
-        (Some(end), None) => other.starts_with(&one[..end]),
-        (None, Some(end)) => one.starts_with(&other[..end]),
-        (Some(end), Some(there)) => {
-            let (one, other) = (&one[..end], &other[..there]);
-            one.starts_with(other) || other.starts_with(one)
+impl Operator<'_> {
+    /// Denies `service` a volume unless every possible expansion of its name belongs to the
+    /// service's stack. `is_new` is false for a mount that the service already had.
+    pub(super) fn check_volume(
+        &self,
+        service: &Service,
+        mount: &Mount,
+        is_new: bool,
+    ) -> Result<(), ApiError> {
+        let (stack, source) = (stack_of(service), mount.source.as_str());
+        if stack.is_empty() {
+            let reason = format!("volume {source} belongs to no stack");
+            return Err(admin_only(self.client, &reason));
         }
+        let foreign = || {
+            out_of_scope(self.client, &format!("volume {source} does not belong to stack {stack}"))
+        };
+        if !source.starts_with(&format!("{stack}_"))
+            || self.stacks().nested_in(stack).any(|other| may_have_prefix(source, other))
+        {
+            return Err(foreign());
+        }
+        let mounts_it = |other: &&Service| named_volumes(other).any(|m| overlap(source, &m.source));
+        for other in self.view.all::<Service>().filter(mounts_it) {
+            let other_stack = stack_of(other);
+            let is_shared = other_stack == stack
+                || (!other_stack.is_empty() && self.client.may_change(other_stack));
+            if !is_shared || stack::is_system(other.labels()) {
+                return Err(foreign());
+            }
+            // The volume could be a host directory, or hold files that the other service executes.
+            if let Some(access) = other.task_spec().filter(|_| is_new).and_then(grant::host_access)
+            {
+                let other = other.name();
+                let reason = format!("volume {source} is used by service {other} with {access}");
+                return Err(admin_only(self.client, &reason));
+            }
+        }
+        Ok(())
     }
 }
 
-/// The stacks that there are, or that operators are for.
-fn stacks(view: &View) -> BTreeSet<&str> {
-    fn of<T: Stored>(view: &View) -> impl Iterator<Item = &str> {
-        view.all::<T>().map(stack_of)
-    }
-    let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
-    let named = clients.iter().flat_map(|client| &client.stacks).map(String::as_str);
-    let objects = of::<Service>(view).chain(of::<Network>(view)).chain(of::<Secret>(view));
-    objects.chain(of::<Config>(view)).chain(named).collect()
+/// Whether `own` and `other` can expand to the same name. An `other` that starts with an action
+/// could be any name, and is ignored so that it does not block every volume.
+fn overlap(own: &str, other: &str) -> bool {
+    let ((own, own_is_open), (other, other_is_open)) = (literal_prefix(own), literal_prefix(other));
+    let extends =
+        (own_is_open && other.starts_with(own)) || (other_is_open && own.starts_with(other));
+    !other.is_empty() && (own == other || extends)
 }
 
 #[cfg(test)]
@@ -66,16 +64,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_with_placeholders_meet_all_that_they_may_become() {
+    fn a_template_overlaps_every_name_that_it_can_expand_to() {
         for (one, other, expected) in [
             ("shop_data", "shop_data", true),
             ("shop_data", "shop_data2", false),
             ("shop_{{.Task.Slot}}", "shop_db_data", true),
+            ("shop_ {{- .Task.Slot}}", "shop_db_data", true),
             ("shop_data-{{.Task.Slot}}", "shop_db_data", false),
             ("shop_d{{.Task.Slot}}", "shop_db_{{.Node.ID}}", true),
         ] {
-            assert_eq!(meet(one, other), expected, "{one} {other}");
-            assert_eq!(meet(other, one), expected, "{other} {one}");
+            assert_eq!(overlap(one, other), expected, "{one} {other}");
+            assert_eq!(overlap(other, one), expected, "{other} {one}");
         }
     }
 }

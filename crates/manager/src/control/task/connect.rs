@@ -9,6 +9,7 @@ use swarm_raft_store::View;
 use super::find;
 use crate::control::context::ControlContext;
 use crate::control::network;
+use crate::control::operator::dns_scope;
 use crate::error::ApiError;
 use crate::reconcile::Connector;
 
@@ -34,13 +35,15 @@ pub async fn connect(
             aliases: request.aliases.clone(),
             ..NetworkAttachment::default()
         };
-        let connected = connector.connect(&view, task, attachment).map_err(ApiError::Conflict)?;
+        let mut connected =
+            connector.connect(&view, task, attachment).map_err(ApiError::Conflict)?;
         if let Some(network) = connected.network {
             tx.update(network)?;
         }
         if let Some(node) = connected.node {
             tx.update(node)?;
         }
+        dns_scope::restrict_task(context.client.as_ref(), tx, &mut connected.task)?;
         let task_id = connected.task.id.clone();
         tx.update(connected.task)?;
         Ok((task_id, network.id.clone()))

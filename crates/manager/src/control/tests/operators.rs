@@ -1,5 +1,10 @@
 //! What operators may change, and what their containers may have.
 
+mod host_access;
+mod names;
+mod property;
+mod quotas;
+
 use super::services::{publishing, spec, update_of};
 use super::*;
 
@@ -14,6 +19,13 @@ async fn contexts(stacks: &[&str]) -> (ControlContext, ControlContext) {
     };
     let mut operator =
         ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
+    root.write(|tx| {
+        let mut cluster = tx.view().cluster().cloned().unwrap();
+        cluster.api_clients.push(client.clone());
+        Ok(tx.update(cluster)?)
+    })
+    .await
+    .unwrap();
     operator.client = Some(client);
     (root, operator)
 }
@@ -29,6 +41,63 @@ fn service_of(name: &str, stack: &str) -> ServiceSpec {
 
 async fn make(context: &ControlContext, spec: ServiceSpec) -> Result<Service, String> {
     services::make(context, spec).await.map_err(|refusal| refusal.to_string())
+}
+
+fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+    spec.task.as_mut().unwrap().container.as_mut().unwrap()
+}
+
+fn labels(spec: &mut ServiceSpec) -> &mut std::collections::BTreeMap<String, String> {
+    &mut spec.annotations.as_mut().unwrap().labels
+}
+
+fn replicas(replicas: u64) -> Option<service_spec::Mode> {
+    Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }))
+}
+
+fn attach(spec: &mut ServiceSpec, network: &str, aliases: &[&str]) {
+    let (target, aliases) = (network.into(), aliases.iter().map(|a| (*a).to_owned()).collect());
+    let attachment = NetworkAttachmentConfig { target, aliases, ..Default::default() };
+    spec.task.as_mut().unwrap().networks.push(attachment);
+}
+
+/// Updates the service of this name with an edited copy of its spec.
+async fn edit(
+    context: &ControlContext,
+    name: &str,
+    change: impl FnOnce(&mut ServiceSpec),
+) -> Result<Service, String> {
+    let stored = context.store.view().resolve::<Service>(name).map_err(|e| e.to_string())?.clone();
+    let mut spec = stored.spec.clone().unwrap();
+    change(&mut spec);
+    let updated = service::update(context, update_of(&stored, spec)).await;
+    updated.map(|response| response.service.unwrap()).map_err(|error| error.to_string())
+}
+
+async fn roll_back(context: &ControlContext, name: &str) -> Result<(), String> {
+    let request =
+        UpdateServiceRequest { service_id: name.into(), rollback: true, ..Default::default() };
+    service::update(context, request).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// Creates the network `shared`, which belongs to no stack, with its subnet allocated.
+async fn shared_network(root: &ControlContext) {
+    let spec =
+        NetworkSpec { annotations: annotations("shared"), attachable: true, ..Default::default() };
+    let (id, subnet) = ("n-shared".to_owned(), "10.7.0.0/24".to_owned());
+    let network = Network { id, spec: Some(spec), subnet, ..Network::default() };
+    root.write(|tx| Ok(tx.create(network.clone())?)).await.unwrap();
+}
+
+/// Returns the lower-case names that the assignments export for this service.
+fn visible_names(view: &swarm_raft_store::View, service: &Service) -> Vec<String> {
+    let endpoints = crate::dispatch::endpoints_of(view, service).into_iter();
+    let names = endpoints.flat_map(|endpoint| match endpoint.dns_scoped {
+        true => endpoint.exported_names,
+        false => endpoint.aliases.into_iter().chain([endpoint.service_name]).collect(),
+    });
+    let names: std::collections::BTreeSet<_> = names.map(|name| name.to_lowercase()).collect();
+    names.into_iter().collect()
 }
 
 async fn secret_of(context: &ControlContext, name: &str, stack: &str) -> Result<(), String> {
@@ -62,10 +131,10 @@ async fn an_operator_changes_the_services_of_his_stacks_and_no_others() {
 #[tokio::test]
 async fn an_operator_s_containers_get_no_secret_of_another_stack() {
     let (root, ci) = contexts(&["shop"]).await;
-    secret_of(&ci, "own", "shop").await.unwrap();
+    secret_of(&ci, "shop_own", "shop").await.unwrap();
     assert!(secret_of(&ci, "other", "blog").await.is_err());
     secret_of(&root, "other", "blog").await.unwrap();
-    for (secret, is_given) in [("own", true), ("other", false)] {
+    for (secret, is_given) in [("shop_own", true), ("other", false)] {
         let mut spec = service_of(&format!("shop_{secret}"), "shop");
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         let secret_name = secret.to_owned();
@@ -88,7 +157,7 @@ async fn an_operator_s_containers_get_nothing_of_their_nodes() {
     let hasty = || Ulimit { name: "RTPRIO".into(), soft: 1, hard: 1 };
     let wishes: [(&str, Edit<'_>, bool); 13] = [
         ("plain", &|_| {}, true),
-        ("volume", &|c| c.mounts = mount("source=data,target=/data"), true),
+        ("volume", &|c| c.mounts = mount("type=volume,target=/data"), true),
         ("bind", &|c| c.mounts = mount("type=bind,source=/,target=/host"), false),
         (
             "device",
@@ -125,24 +194,6 @@ async fn an_operator_s_containers_get_nothing_of_their_nodes() {
         let service = service.unwrap().service.unwrap();
         scaled.task.as_mut().unwrap().container.as_mut().unwrap().image = "evil".into();
         assert!(service::update(&ci, update_of(&service, scaled)).await.is_err(), "{name}");
-    }
-}
-
-#[tokio::test]
-async fn where_containers_have_users_of_their_own_an_operator_s_have_no_others() {
-    let (root, ci) = contexts(&[]).await;
-    root.write(|tx| {
-        let mut cluster = tx.view().cluster().cloned().unwrap();
-        cluster.spec.get_or_insert_default().set_default_userns(Userns::Private);
-        Ok(tx.update(cluster)?)
-    })
-    .await
-    .unwrap();
-    for (users, is_given) in [(Userns::Default, true), (Userns::Auto, false), (Userns::Host, false)]
-    {
-        let mut spec = spec(&format!("web-{}", userns::word(users)));
-        spec.task.as_mut().unwrap().container.as_mut().unwrap().set_userns(users);
-        assert_eq!(make(&ci, spec).await.is_ok(), is_given, "{users:?}");
     }
 }
 
@@ -226,30 +277,6 @@ async fn an_operator_takes_no_port_from_a_program_of_a_node() {
         assert_eq!(made.is_ok(), is_given, "{port} {protocol:?}: {made:?}");
     }
     make(&root, publishing("db", 5432, PublishMode::Ingress)).await.unwrap();
-}
-
-#[tokio::test]
-async fn in_a_network_for_all_an_operator_takes_no_name_of_others() {
-    let (root, ci) = contexts(&["shop"]).await;
-    make_network(&root, "all", "").await.unwrap();
-    let with = |name: &str, stack: &str, alias: &str| {
-        let mut spec = service_of(name, stack);
-        let (target, aliases) = ("all".to_owned(), vec![alias.to_owned()]);
-        let joined = NetworkAttachmentConfig { target, aliases, ..Default::default() };
-        spec.task.as_mut().unwrap().networks = vec![joined];
-        spec
-    };
-    make(&root, with("infra_proxy", "infra", "proxy")).await.unwrap();
-    for (name, alias, is_given) in [
-        ("shop_web", "web", true),
-        // Each stack finds its own first.
-        ("shop_proxy", "proxy", true),
-        ("shop_false", "infra_proxy", false),
-        ("shop_far", "api.example.com", false),
-    ] {
-        let made = make(&ci, with(name, "shop", alias)).await;
-        assert_eq!(made.is_ok(), is_given, "{alias}: {made:?}");
-    }
 }
 
 #[tokio::test]

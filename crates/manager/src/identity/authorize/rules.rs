@@ -44,7 +44,8 @@ const RULES: &[Rule] = &[
 
 const LOOKING: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
-    ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig";
+    ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
+    ListStackQuotas";
 /// What these may change is only known with the objects: see `control::operator`.
 const DEPLOYING: &str = "\
     CreateService UpdateService RemoveService ChangeServices ConnectTask DisconnectTask \
@@ -52,7 +53,7 @@ const DEPLOYING: &str = "\
     RemoveSecret CreateConfig UpdateConfig RemoveConfig";
 const RULING: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
-    GetRegistry SetRegistry UpdateNode RemoveNode Rebalance";
+    GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota";
 const DISPATCHER: &str =
     "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained";
 

@@ -74,6 +74,7 @@ fn is_same_otherwise(old: &Task, new: &Task) -> bool {
         waits_because,
         userns,
         docker_socket,
+        dns_scoped,
     } = new;
     *id == old.id
         && *desired_state == old.desired_state
@@ -84,6 +85,7 @@ fn is_same_otherwise(old: &Task, new: &Task) -> bool {
         && *moved_because == old.moved_because
         && *waits_because == old.waits_because
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
+        && *dns_scoped == old.dns_scoped
         && *networks == old.networks
         && *endpoint == old.endpoint
         && *claimed == old.claimed

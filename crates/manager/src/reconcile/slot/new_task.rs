@@ -58,6 +58,7 @@ pub(crate) fn make_desired(
         desired_state: desired.into(),
         userns: userns.into(),
         docker_socket: docker_socket.into(),
+        dns_scoped: service.dns_scope.is_some(),
         ..Task::default()
     });
     Some(id)

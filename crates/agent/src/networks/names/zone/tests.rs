@@ -1,6 +1,8 @@
 use proptest::prelude::*;
 use swarm_api::NetworkSpec;
 
+mod scoped;
+
 use super::*;
 use crate::networks::plan::tests::fixture;
 
@@ -169,6 +171,7 @@ fn endpoint() -> impl Strategy<Value = EndpointAssignment> {
             known_ports: vec![PortConfig { target: 80, ..PortConfig::default() }],
             stack: ["", "red", "blue"][usize::from(name % 3)].into(),
             pending_delete: alias == 3,
+            dns_scoped: alias == 2,
             backends,
             ..EndpointAssignment::default()
         }

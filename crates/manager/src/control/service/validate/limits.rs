@@ -2,11 +2,10 @@
 
 use prost::Message;
 use swarm_api::ServiceSpec;
+use swarm_api::limits::OBJECT_BYTES;
 
 use crate::error::ApiError;
 
-/// Most encoded bytes of a spec. Larger data belongs in configs.
-const MAX_BYTES: usize = 1 << 20;
 /// Most entries of one list.
 const MAX_ENTRIES: usize = 1000;
 
@@ -22,9 +21,9 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         return Err(ApiError::Invalid(text));
     }
     match spec.encoded_len() {
-        0..=MAX_BYTES => Ok(()),
+        0..=OBJECT_BYTES => Ok(()),
         bytes => Err(ApiError::Invalid(format!(
-            "its spec has {bytes} bytes, more than the {MAX_BYTES} allowed: put large data into \
+            "its spec has {bytes} bytes, more than the {OBJECT_BYTES} allowed: put large data into \
              configs"
         ))),
     }

@@ -1,0 +1,243 @@
+//! Classifies every field of a spec as available to operators or as needing an admin's grant.
+//!
+//! This is an allow-list. Each message is destructured without `..`, so a new field does not
+//! compile until it is classified here. `field: _` means that any value is allowed. References to
+//! other objects depend on the cluster's state and are checked by the managers.
+
+mod container;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use crate::service_spec::Mode;
+use crate::*;
+
+/// Maximum process limit that an operator may set for a task.
+pub const MAX_PIDS: i64 = 16_384;
+/// Maximum `memlock` and `msgqueue` ulimit that an operator may set, in bytes.
+pub const MAX_LOCKED_BYTES: i64 = 64 << 20;
+/// Shortest prefix of an IPv4 subnet that an operator may take from the address pool.
+const MIN_SUBNET_PREFIX: u8 = 16;
+/// Ports below this one identify the node itself, such as that of SSH.
+const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
+/// Privileged ports that operators may publish.
+const HTTP_PORTS: [u32; 2] = [80, 443];
+
+/// A setting that only an admin may introduce.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Grant {
+    /// Access to the node, with its description. Code in such a container is trusted like an admin.
+    HostAccess(String),
+    /// A scheduling priority above the default, which preempts other stacks.
+    Priority(i32),
+    /// A privileged published port.
+    Port(PortConfig),
+    /// A process limit above [`MAX_PIDS`].
+    Pids(i64),
+    /// A limit of unswappable memory above [`MAX_LOCKED_BYTES`].
+    Ulimit(Ulimit),
+    /// Overlapping runs of a scheduled job, whose number no quota can bound.
+    ConcurrentRuns,
+    /// Full access to the Docker API regardless of the cluster's default.
+    FullDockerSocket,
+}
+
+impl Grant {
+    /// Whether a service that has `self` may keep `other` in an operator's update.
+    pub fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::HostAccess(_), _) => false,
+            (Self::Priority(granted), Self::Priority(requested)) => requested <= granted,
+            (Self::Pids(granted), Self::Pids(requested)) => requested <= granted,
+            _ => self == other,
+        }
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HostAccess(description) => f.write_str(description),
+            Self::Priority(priority) => write!(f, "priority {priority}"),
+            Self::Port(port) => write!(f, "privileged port {}", port.published),
+            Self::Pids(pids) => write!(f, "a pids limit of {pids} (above {MAX_PIDS})"),
+            Self::Ulimit(limit) => write!(f, "ulimit {} above {MAX_LOCKED_BYTES}", limit.name),
+            Self::ConcurrentRuns => f.write_str("concurrent runs of a scheduled job"),
+            Self::FullDockerSocket => f.write_str("full access to the Docker API"),
+        }
+    }
+}
+
+/// Returns all grants that a service spec needs.
+pub fn of_service(spec: &ServiceSpec) -> Vec<Grant> {
+    let ServiceSpec {
+        annotations,
+        task,
+        mode,
+        update,
+        rollback,
+        endpoint,
+        schedule,
+        depends_on,
+        autoscale,
+        priority,
+        has_own_networks: _,
+    } = spec;
+    allow_annotations(annotations.as_ref());
+    // Task counts are bounded by the stack's quota.
+    match mode {
+        None
+        | Some(
+            Mode::Replicated(ReplicatedMode { replicas: _ })
+            | Mode::Global(GlobalMode {})
+            | Mode::ReplicatedJob(ReplicatedJobMode { max_concurrent: _, total_completions: _ })
+            | Mode::GlobalJob(GlobalJobMode {}),
+        ) => {}
+    }
+    autoscale.iter().for_each(|Autoscale { min: _, max: _, cpu_percent: _, cooldown: _ }| {});
+    depends_on.iter().for_each(|Dependency { service: _, condition: _ }| {});
+    update.iter().chain(rollback).for_each(allow_update_config);
+
+    let mut grants: Vec<Grant> = task.iter().flat_map(of_task).collect();
+    grants.extend(endpoint.iter().flat_map(of_endpoint));
+    grants.extend(schedule.iter().filter_map(of_schedule));
+    grants.extend((*priority > 0).then_some(Grant::Priority(*priority)));
+    grants
+}
+
+/// Returns the first kind of host access in a task spec, if it has any.
+pub fn host_access(task: &TaskSpec) -> Option<String> {
+    of_task(task).into_iter().find_map(|grant| match grant {
+        Grant::HostAccess(description) => Some(description),
+        _ => None,
+    })
+}
+
+/// Returns the first setting of a network that only an admin may create, change or remove.
+pub fn of_network(spec: &NetworkSpec) -> Option<String> {
+    let NetworkSpec {
+        annotations,
+        driver,
+        // The overlay driver accepts only `encrypted` and the MTU.
+        driver_opts: _,
+        internal: _,
+        attachable: _,
+        ingress,
+        ipv6: _,
+        ipam,
+    } = spec;
+    allow_annotations(annotations.as_ref());
+    if *ingress {
+        return Some("the ingress role".into());
+    }
+    if Driver::of(Some(spec)) != Driver::Overlay {
+        return Some(format!("driver {driver}"));
+    }
+    ipam.iter().find_map(|IpamConfig { subnet, ip_range: _, gateway: _, reserved: _ }| {
+        let is_large = subnet.parse::<ipnet::Ipv4Net>().ok()?.prefix_len() < MIN_SUBNET_PREFIX;
+        is_large.then(|| format!("subnet {subnet} (larger than /{MIN_SUBNET_PREFIX})"))
+    })
+}
+
+/// Returns the first admin-only setting of a secret. Templates read only the secrets and
+/// configs of the task that mounts them, so there is none.
+pub fn of_secret(spec: &SecretSpec) -> Option<String> {
+    let SecretSpec { annotations, data: _, template_driver: _ } = spec;
+    allow_annotations(annotations.as_ref());
+    None
+}
+
+/// Like [`of_secret`], for a config.
+pub fn of_config(spec: &ConfigSpec) -> Option<String> {
+    let ConfigSpec { annotations, data: _, template_driver: _ } = spec;
+    allow_annotations(annotations.as_ref());
+    None
+}
+
+fn of_task(task: &TaskSpec) -> Vec<Grant> {
+    let TaskSpec {
+        container,
+        resources,
+        restart,
+        placement,
+        log_driver,
+        networks,
+        force_update: _,
+        singleton: _,
+    } = task;
+    restart
+        .iter()
+        .for_each(|RestartPolicy { condition: _, delay: _, max_attempts: _, window: _ }| {});
+    placement.iter().for_each(allow_placement);
+    // All drivers write to the container's own log file.
+    log_driver.iter().for_each(|LogDriver { name: _, options: _ }| {});
+
+    let mut grants = Vec::new();
+    // The managers check the network's owner, and scope the aliases to the stack.
+    for NetworkAttachmentConfig { target, aliases: _, driver_opts: _ } in networks {
+        if target == "host" {
+            grants.push(Grant::HostAccess("the host network".into()));
+        }
+    }
+    grants.extend(container.iter().flat_map(container::grants));
+    for ResourceRequirements { limits, reservations } in resources.as_slice() {
+        grants.extend(limits.iter().chain(reservations).filter_map(of_resources));
+    }
+    grants
+}
+
+fn of_resources(resources: &Resources) -> Option<Grant> {
+    // CPU and memory are bounded by the stack's quota.
+    let Resources { nano_cpus: _, memory_bytes: _, pids, generic } = resources;
+    generic.iter().for_each(|GenericResource { kind: _, count: _, names: _ }| {});
+    (*pids > MAX_PIDS).then_some(Grant::Pids(*pids))
+}
+
+fn of_endpoint(endpoint: &EndpointSpec) -> impl Iterator<Item = Grant> {
+    let EndpointSpec { mode: _, ports, lb_policy: _, idle_timeout: _ } = endpoint;
+    ports.iter().filter_map(|port| {
+        let PortConfig {
+            name: _,
+            protocol: _,
+            target: _,
+            published,
+            mode: _,
+            host_ip: _,
+            local: _,
+            proxy: _,
+        } = port;
+        let is_privileged = (1..FIRST_UNPRIVILEGED_PORT).contains(published);
+        (is_privileged && !HTTP_PORTS.contains(published)).then(|| Grant::Port(port.clone()))
+    })
+}
+
+fn of_schedule(schedule: &Schedule) -> Option<Grant> {
+    let Schedule { cron: _, timezone: _, concurrency: _, history: _ } = schedule;
+    match schedule.concurrency() {
+        Concurrency::Forbid | Concurrency::Replace => None,
+        Concurrency::Allow => Some(Grant::ConcurrentRuns),
+    }
+}
+
+/// The managers check that the stack owns the name and that the labels keep it in the stack.
+fn allow_annotations(annotations: Option<&Annotations>) {
+    annotations.into_iter().for_each(|Annotations { name: _, labels: _ }| {});
+}
+
+fn allow_update_config(config: &UpdateConfig) {
+    let UpdateConfig {
+        parallelism: _,
+        delay: _,
+        failure_action: _,
+        monitor: _,
+        max_failure_ratio: _,
+        order: _,
+    } = config;
+}
+
+fn allow_placement(placement: &Placement) {
+    let Placement { constraints: _, preferences, max_replicas: _, platforms } = placement;
+    preferences.iter().for_each(|PlacementPreference { spread: _ }| {});
+    platforms.iter().for_each(|Platform { architecture: _, os: _ }| {});
+}

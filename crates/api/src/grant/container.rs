@@ -1,0 +1,205 @@
+//! Classifies the fields of a container spec. See the parent module for the rules.
+
+use std::collections::BTreeMap;
+
+use super::{Grant, MAX_LOCKED_BYTES};
+use crate::mount::Type;
+use crate::*;
+
+/// Capabilities that every container has, as with Docker.
+const DEFAULT_CAPABILITIES: [&str; 14] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "NET_RAW",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+/// Prefixes of the sysctls that belong to the container's network, IPC or UTS namespace.
+const NAMESPACED_SYSCTLS: [&str; 6] =
+    ["net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm", "kernel.domainname"];
+/// Mount options of a tmpfs volume that neither change the kind of mount nor enable devices.
+const TMPFS_OPTIONS: [&str; 12] = [
+    "exec",
+    "gid",
+    "mode",
+    "noatime",
+    "nodev",
+    "noexec",
+    "nosuid",
+    "nr_inodes",
+    "ro",
+    "rw",
+    "size",
+    "uid",
+];
+
+/// Returns the grants that a container needs.
+pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
+    let ContainerSpec {
+        // The managers decide which images an operator may run.
+        image: _,
+        labels: _,
+        command: _,
+        args: _,
+        // Scoped to the stack in DNS.
+        hostname: _,
+        env: _,
+        dir: _,
+        user: _,
+        groups: _,
+        init: _,
+        tty: _,
+        open_stdin: _,
+        read_only: _,
+        stop_signal: _,
+        stop_grace_period: _,
+        mounts,
+        secrets,
+        configs,
+        hosts: _,
+        dns,
+        healthcheck,
+        sysctls,
+        cap_add,
+        cap_drop: _,
+        ulimits,
+        oom_score_adj,
+        privileges,
+        userns: _,
+        docker_socket: _,
+        host_access,
+    } = container;
+    allow_files(secrets, configs);
+    dns.iter().for_each(|DnsConfig { nameservers: _, search: _, options: _ }| {});
+    healthcheck.iter().for_each(allow_healthcheck);
+
+    let mut host: Vec<String> = host_access.iter().filter_map(of_host_access).collect();
+    host.extend(mounts.iter().filter_map(of_mount));
+    host.extend(sysctls.keys().filter_map(|name| of_sysctl(name)));
+    host.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
+    host.extend(match container.userns() {
+        // Capabilities and system calls apply only to the container's own namespaces.
+        Userns::Private => None,
+        Userns::Default | Userns::Auto => of_confinement(cap_add, privileges.as_ref()),
+        Userns::Host => Some("the host's user namespace".into()),
+    });
+    let mut grants: Vec<Grant> = host.into_iter().map(Grant::HostAccess).collect();
+    grants.extend(ulimits.iter().filter_map(of_ulimit));
+    grants.extend(match container.docker_socket() {
+        DockerSocket::Default | DockerSocket::ReadOnly | DockerSocket::Off => None,
+        DockerSocket::Full => Some(Grant::FullDockerSocket),
+    });
+    grants
+}
+
+fn of_host_access(access: &HostAccess) -> Option<String> {
+    let HostAccess { privileged, devices, pid, ipc } = access;
+    let needs_grant = *privileged || !devices.is_empty() || *pid || *ipc;
+    needs_grant.then(|| access.asked().collect::<Vec<_>>().join(", "))
+}
+
+/// Returns the setting that weakens the confinement of a container that may run in the host's user namespace.
+fn of_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> Option<String> {
+    let is_extra = |name: &&String| !DEFAULT_CAPABILITIES.contains(&userns::bare(name).as_str());
+    if let Some(capability) = cap_add.iter().find(is_extra) {
+        return Some(format!("capability {capability} without --userns private"));
+    }
+    let Privileges { no_new_privileges: _, seccomp, apparmor, selinux_disabled: _ } = privileges?;
+    let has_seccomp = seccomp.as_ref().is_some_and(|SeccompOptions { mode, profile }| {
+        *mode != i32::from(seccomp_options::Mode::Default) || !profile.is_empty()
+    });
+    let has_apparmor = apparmor.as_ref().is_some_and(|AppArmorOptions { mode, profile }| {
+        *mode != i32::from(app_armor_options::Mode::Default) || !profile.is_empty()
+    });
+    (has_seccomp || has_apparmor)
+        .then(|| "a seccomp or AppArmor profile without --userns private".into())
+}
+
+fn of_mount(mount: &Mount) -> Option<String> {
+    let Mount {
+        r#type: _,
+        // The managers check that the stack owns the volume.
+        source: _,
+        target,
+        read_only: _,
+        bind_propagation: _,
+        bind_nonrecursive: _,
+        volume_nocopy: _,
+        volume_labels: _,
+        volume_driver,
+        volume_driver_opts,
+        tmpfs_size_bytes: _,
+        tmpfs_mode: _,
+        tmpfs_options: _,
+    } = mount;
+    let is_local = matches!(volume_driver.as_str(), "" | "local");
+    match mount.r#type() {
+        Type::Tmpfs => None,
+        Type::Volume if is_local && is_plain_or_tmpfs(volume_driver_opts) => None,
+        // File servers trust the node, whichever stack uses the share.
+        Type::Volume => Some(format!("a volume with a device or network share at {target}")),
+        Type::Bind => Some(format!("a bind mount at {target}")),
+    }
+}
+
+/// Whether the options describe an ordinary volume or a tmpfs. A template could expand to anything.
+fn is_plain_or_tmpfs(options: &BTreeMap<String, String>) -> bool {
+    let is_tmpfs_option = |option: &str| {
+        let name = option.split_once('=').map_or(option, |(name, _)| name).trim();
+        name.is_empty() || TMPFS_OPTIONS.contains(&name)
+    };
+    let is_allowed = |(key, value): (&String, &String)| match key.as_str() {
+        "type" | "device" => true,
+        "o" => !value.contains("{{") && value.split(',').all(is_tmpfs_option),
+        _ => false,
+    };
+    let is_tmpfs = options.get("type").is_some_and(|kind| kind == "tmpfs");
+    options.is_empty() || (is_tmpfs && options.iter().all(is_allowed))
+}
+
+fn of_sysctl(name: &str) -> Option<String> {
+    let is_namespaced = NAMESPACED_SYSCTLS.iter().any(|prefix| name.starts_with(prefix));
+    (!is_namespaced || name.contains('/')).then(|| format!("sysctl {name}"))
+}
+
+fn of_ulimit(limit: &Ulimit) -> Option<Grant> {
+    let Ulimit { name, soft, hard } = limit;
+    match name.to_ascii_lowercase().as_str() {
+        "as" | "core" | "cpu" | "data" | "fsize" | "locks" | "nofile" | "nproc" | "rss"
+        | "rttime" | "sigpending" | "stack" => None,
+        "memlock" | "msgqueue" => {
+            // A negative value means unlimited.
+            let is_bounded = [soft, hard].iter().all(|n| (0..=MAX_LOCKED_BYTES).contains(*n));
+            (!is_bounded).then(|| Grant::Ulimit(limit.clone()))
+        }
+        // `nice` and `rtprio` let the container starve the node's own processes.
+        _ => Some(Grant::HostAccess(format!("ulimit {name}"))),
+    }
+}
+
+/// The managers check that the stack owns the referenced objects.
+fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
+    let secrets = secrets.iter().map(|SecretReference { secret_id: _, secret_name: _, file }| file);
+    let configs = configs.iter().map(|ConfigReference { config_id: _, config_name: _, file }| file);
+    secrets.chain(configs).flatten().for_each(|FileTarget { name: _, uid: _, gid: _, mode: _ }| {});
+}
+
+fn allow_healthcheck(config: &HealthConfig) {
+    let HealthConfig {
+        test: _,
+        interval: _,
+        timeout: _,
+        start_period: _,
+        start_interval: _,
+        retries: _,
+    } = config;
+}

@@ -1,0 +1,136 @@
+//! `swarmctl stack quota`: lists, sets and removes the resource limits for operators.
+
+use anyhow::Result;
+use clap::{ArgGroup, Args, Subcommand};
+use serde_json::{Value, json};
+use swarm_api::quota::{Resource, UNLIMITED};
+use swarm_api::{
+    ListStackQuotasRequest, RemoveStackQuotaRequest, SetStackQuotaRequest, StackQuota,
+    StackQuotaStatus, resource, size,
+};
+
+use super::check_name;
+use crate::client::{Client, ask};
+use crate::listing::{Column, ListFlags, Listing};
+use crate::output;
+
+const COLUMNS: &[Column] = &[
+    ("STACK", "Stack"),
+    ("REPLICAS", "Replicas"),
+    ("CPUS", "CPUs"),
+    ("MEMORY", "Memory"),
+    ("OBJECTS", "Objects"),
+    ("SIZE", "Size"),
+];
+
+/// Commands on stack quotas.
+#[derive(Subcommand, Debug)]
+pub enum QuotaCommand {
+    /// List quotas with their usage
+    #[command(alias = "list")]
+    Ls(ListFlags),
+    /// Remove a quota, so that the default applies
+    #[command(alias = "remove")]
+    Rm(Target),
+    /// Set limits of a quota; unspecified limits are unchanged
+    Set(SetFlags),
+}
+
+/// Selects a stack's quota or the default quota.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub struct Target {
+    /// Select the default for all stacks instead of one stack
+    #[arg(long)]
+    default: bool,
+    /// Stack
+    #[arg(value_name = "STACK")]
+    stack: Option<String>,
+}
+
+/// Flags of `stack quota set`.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
+pub struct SetFlags {
+    /// Maximum number of tasks, or "unlimited"
+    #[arg(long, value_name = "N", group = "limits", value_parser = count)]
+    replicas: Option<u64>,
+    /// Maximum sum of the tasks' CPU limits, or "unlimited"
+    #[arg(long, value_name = "CPUS", group = "limits", value_parser = cpus)]
+    cpus: Option<u64>,
+    /// Maximum sum of the tasks' memory limits, or "unlimited"
+    #[arg(long, value_name = "SIZE", group = "limits", value_parser = bytes)]
+    memory: Option<u64>,
+    /// Maximum number of services, networks, secrets and configs, or "unlimited"
+    #[arg(long, value_name = "N", group = "limits", value_parser = count)]
+    objects: Option<u64>,
+    /// Maximum size of these objects and their tasks in the store, or "unlimited"
+    #[arg(long, value_name = "SIZE", group = "limits", value_parser = bytes)]
+    size: Option<u64>,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl QuotaCommand {
+    /// Runs the command.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Self::Ls(flags) => {
+                let quotas = ask!(client, list_stack_quotas, ListStackQuotasRequest {})?.quotas;
+                let rows = quotas.iter().map(row).collect();
+                Listing { columns: COLUMNS, rows, key: "Stack" }.print(&flags)
+            }
+            Self::Rm(target) => {
+                ask!(client, remove_stack_quota, RemoveStackQuotaRequest { stack: target.key()? })?;
+                target.print()
+            }
+            Self::Set(SetFlags { replicas, cpus, memory, objects, size, target }) => {
+                let (nano_cpus, memory_bytes, size_bytes) = (cpus, memory, size);
+                let quota = StackQuota { replicas, nano_cpus, memory_bytes, objects, size_bytes };
+                let request = SetStackQuotaRequest { stack: target.key()?, quota: Some(quota) };
+                ask!(client, set_stack_quota, request)?;
+                target.print()
+            }
+        }
+    }
+}
+
+impl Target {
+    /// Returns the stack name for requests, which is empty for the default quota.
+    fn key(&self) -> Result<String> {
+        self.stack.as_deref().map_or(Ok(()), check_name)?;
+        Ok(self.stack.clone().unwrap_or_default())
+    }
+
+    fn print(&self) -> Result<()> {
+        Ok(output::line(self.stack.as_deref().unwrap_or("default"))?)
+    }
+}
+
+fn row(quota: &StackQuotaStatus) -> Value {
+    let cell = |r: Resource| format!("{}/{}", r.format(quota.usage(r)), r.format(quota.limit(r)));
+    json!({
+        "Stack": if quota.stack.is_empty() { "(shared)" } else { &quota.stack },
+        "Replicas": cell(Resource::Replicas),
+        "CPUs": cell(Resource::Cpu),
+        "Memory": cell(Resource::Memory),
+        "Objects": cell(Resource::Objects),
+        "Size": cell(Resource::Size),
+    })
+}
+
+fn limit(text: &str, parse: impl Fn(&str) -> Result<i64>) -> Result<u64> {
+    if text == "unlimited" { Ok(UNLIMITED) } else { Ok(u64::try_from(parse(text)?)?) }
+}
+
+fn count(text: &str) -> Result<u64> {
+    limit(text, |text| Ok(text.parse()?))
+}
+
+fn cpus(text: &str) -> Result<u64> {
+    limit(text, |text| Ok(resource::parse_cpus(text)?))
+}
+
+fn bytes(text: &str) -> Result<u64> {
+    limit(text, |text| Ok(size::parse_ram(text)?))
+}

@@ -1,0 +1,37 @@
+//! Applies one size limit to the specs of all objects, whichever call writes them.
+
+use prost::Message;
+use swarm_api::limits::OBJECT_BYTES;
+use swarm_api::object::Stored;
+use swarm_api::{Cluster, Config, Network, Node, Secret};
+use swarm_raft_store::Transaction;
+
+use crate::error::ApiError;
+
+/// Rejects a transaction that grows a spec beyond the limit. Services are checked against the same
+/// limit before their validation, which is too slow for larger specs.
+pub fn check(tx: &Transaction) -> Result<(), ApiError> {
+    check_kind(tx, |object: &Network| object.spec.as_ref())?;
+    check_kind(tx, |object: &Secret| object.spec.as_ref())?;
+    check_kind(tx, |object: &Config| object.spec.as_ref())?;
+    check_kind(tx, |object: &Node| object.spec.as_ref())?;
+    check_kind(tx, |object: &Cluster| object.spec.as_ref())
+}
+
+fn check_kind<T: Stored, S: Message>(
+    tx: &Transaction,
+    spec: fn(&T) -> Option<&S>,
+) -> Result<(), ApiError> {
+    let size = |object: Option<&T>| object.and_then(spec).map_or(0, Message::encoded_len);
+    for (before, after) in tx.written::<T>() {
+        let bytes = size(after);
+        if bytes > OBJECT_BYTES && bytes > size(before) {
+            let (noun, name) = (T::NOUN, after.map_or("", T::name));
+            return Err(ApiError::Invalid(format!(
+                "{noun} {name}: its spec has {bytes} bytes including labels, more than the \
+                 {OBJECT_BYTES} allowed"
+            )));
+        }
+    }
+    Ok(())
+}

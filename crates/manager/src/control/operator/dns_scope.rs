@@ -1,0 +1,148 @@
+//! Decides which DNS names of a service other stacks can resolve.
+//!
+//! A service that only admins have defined exports all of its names, as in Docker. Once an operator
+//! defines it, it has a [`DnsScope`] for good: it exports the names that its stack owns, and those
+//! that an admin added. The nodes keep all other names private to the stack.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::dns_scope::GrantedName;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::Transaction;
+
+use super::ownership::stack_of;
+use super::restricted;
+use super::update::only_scales_or_restarts;
+use crate::error::ApiError;
+
+/// A network id and a lower-case name on that network.
+type Name = (String, String);
+
+/// Updates the scope of a service that `client` creates (`before` is `None`) or updates.
+pub fn refresh(client: Option<&ApiClient>, before: Option<&Service>, after: &mut Service) {
+    let old_spec = before.and_then(|before| before.spec.as_ref());
+    let Some(spec) = &after.spec else { return };
+    if restricted(client).is_some() {
+        if !old_spec.is_some_and(|old_spec| only_scales_or_restarts(old_spec, spec)) {
+            let granted = before.map(granted_names).unwrap_or_default();
+            after.dns_scope = Some(scope(after, granted));
+        }
+    } else if let Some(before) = before.filter(|before| before.dns_scope.is_some()) {
+        // A name from an earlier revision may be an operator's, so a rollback adds no grants.
+        let history = before.history.iter().filter_map(|revision| revision.spec.as_ref());
+        let earlier = history.chain(old_spec).chain(&before.previous_spec);
+        let (earlier, mut granted): (BTreeSet<Name>, _) =
+            (earlier.flat_map(declared).collect(), granted_names(before));
+        granted.extend(declared(spec).filter(|name| !earlier.contains(name)));
+        after.dns_scope = Some(scope(after, granted));
+    }
+}
+
+/// Scopes the service of a task that `client` connects to a network, if `client` is an operator.
+pub fn restrict_task(
+    client: Option<&ApiClient>,
+    tx: &mut Transaction,
+    task: &mut Task,
+) -> Result<(), ApiError> {
+    if restricted(client).is_none() {
+        return Ok(());
+    }
+    task.dns_scoped = true;
+    let service = tx.view().get::<Service>(&task.service_id);
+    if let Some(service) = service.filter(|service| service.dns_scope.is_none()) {
+        let dns_scope = Some(scope(service, granted_names(service)));
+        let scoped = Service { dns_scope, ..service.clone() };
+        tx.update(scoped)?;
+    }
+    Ok(())
+}
+
+/// Returns the names that admins have given to a service: all of them while it has no scope.
+fn granted_names(service: &Service) -> BTreeSet<Name> {
+    match &service.dns_scope {
+        Some(scope) => {
+            scope.granted.iter().map(|g| (g.network_id.clone(), g.name.clone())).collect()
+        }
+        None => service.spec.iter().flat_map(declared).collect(),
+    }
+}
+
+/// Builds the scope of a service. Names of the previous spec are kept, for an automatic rollback.
+fn scope(service: &Service, granted: BTreeSet<Name>) -> DnsScope {
+    let specs = service.spec.iter().chain(&service.previous_spec);
+    let names: BTreeSet<Name> = specs.flat_map(declared).collect();
+    let stack = stack_of(service);
+    // `shop_db_pg` could be a name of a later stack `shop_db`. Service names are protected against
+    // that when the stack is created; aliases are exported only if they are unambiguous.
+    let is_owned = |name: &&String| {
+        stack::strip_prefix(name, stack).is_some_and(|rest| !rest.contains(['_', '.']))
+    };
+    let mut owned: BTreeSet<String> =
+        names.iter().map(|(_, n)| n).filter(is_owned).cloned().collect();
+    owned.extend(stack::strip_prefix(service.name(), stack).map(|_| normalize(service.name())));
+    let granted = granted.intersection(&names).cloned();
+    DnsScope {
+        owned: owned.into_iter().collect(),
+        granted: granted.map(|(network_id, name)| GrantedName { network_id, name }).collect(),
+    }
+}
+
+/// Returns the service name, aliases and literal hostname that a spec declares on each of its networks.
+fn declared(spec: &ServiceSpec) -> impl Iterator<Item = Name> {
+    let hostname = spec.container().map(|container| container.hostname.as_str());
+    let hostname = hostname.filter(|name| !name.is_empty() && !name.contains("{{"));
+    spec.networks().iter().flat_map(move |network| {
+        let names = network.aliases.iter().map(String::as_str).chain([spec.name()]).chain(hostname);
+        names.map(|name| (network.target.clone(), normalize(name)))
+    })
+}
+
+fn normalize(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+fn owned_names(service: &Service) -> impl Iterator<Item = &String> {
+    service.dns_scope.iter().flat_map(|scope| &scope.owned)
+}
+
+/// Returns the names that a service exports on any network.
+fn exported_names(service: &Service) -> BTreeSet<String> {
+    let granted = granted_names(service).into_iter().map(|(_, name)| name);
+    granted.chain(owned_names(service).cloned()).collect()
+}
+
+/// Rejects a newly exported name that a service of another stack exports too, if one of the two
+/// has it through its stack's prefix. It does not matter which service was created first.
+pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
+    let mut added: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
+    for (before, after) in tx.written::<Service>() {
+        let Some(after) = after else { continue };
+        let old = before.map(exported_names).unwrap_or_default();
+        let names = exported_names(after).into_iter();
+        for name in names.filter(|name| name.contains('_') && !old.contains(name)) {
+            added.entry(name).or_default().push(after);
+        }
+    }
+    if added.is_empty() {
+        return Ok(());
+    }
+    let any_scoped = added.values().flatten().any(|service| service.dns_scope.is_some());
+    let owns = |service: &Service, name: &String| owned_names(service).any(|own| own == name);
+    for other in tx.view().all::<Service>().filter(|s| any_scoped || s.dns_scope.is_some()) {
+        for name in exported_names(other) {
+            let conflicts = |service: &&&Service| {
+                stack_of(**service) != stack_of(other)
+                    && (owns(service, &name) || owns(other, &name))
+            };
+            if let Some(service) = added.get(&name).into_iter().flatten().find(conflicts) {
+                return Err(ApiError::Taken(format!(
+                    "service {}: the DNS name {name} is used by service {} of another stack",
+                    service.name(),
+                    other.name()
+                )));
+            }
+        }
+    }
+    Ok(())
+}

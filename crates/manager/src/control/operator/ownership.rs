@@ -1,0 +1,171 @@
+//! Name ownership. A stack owns the names that start with `STACK_`. If several stacks match, as
+//! `shop` and `shop_db` do for `shop_db_data`, the longest one owns the name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::mount::Type;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::{Transaction, View};
+
+use crate::error::ApiError;
+
+/// Returns the stack of an object; empty if it has none.
+pub fn stack_of<T: Stored>(object: &T) -> &str {
+    let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));
+    stack.map_or("", String::as_str)
+}
+
+/// Returns the stacks that are assigned to operators.
+pub fn assigned(cluster: Option<&Cluster>) -> BTreeSet<&str> {
+    let clients = cluster.into_iter().flat_map(|cluster| &cluster.api_clients);
+    clients.flat_map(|client| &client.stacks).map(String::as_str).collect()
+}
+
+/// Returns the mounts of named volumes in a service's spec.
+pub fn named_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
+    let container = service.spec.as_ref().and_then(ServiceSpec::container);
+    let mounts = container.into_iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.r#type() == Type::Volume && !mount.source.is_empty())
+}
+
+/// A name that a stack uses.
+struct Member<'a> {
+    id: &'a str,
+    stack: &'a str,
+    noun: &'static str,
+    name: &'a str,
+}
+
+impl<'a> Member<'a> {
+    fn of<T: Stored>(object: &'a T) -> Self {
+        Self { id: object.id(), stack: stack_of(object), noun: T::NOUN, name: object.name() }
+    }
+
+    /// Returns all services, networks, secrets, configs and mounted volumes.
+    fn all(view: &'a View) -> impl Iterator<Item = Self> {
+        let services = view.all::<Service>().flat_map(|service| {
+            let volume = |mount: &'a Mount| Self {
+                noun: "volume",
+                name: &mount.source,
+                ..Self::of(service)
+            };
+            let volumes: Vec<Self> = named_volumes(service).map(volume).collect();
+            std::iter::once(Self::of(service)).chain(volumes)
+        });
+        let networks = view.all::<Network>().map(Self::of);
+        let secrets = view.all::<Secret>().map(Self::of);
+        services.chain(networks).chain(secrets).chain(view.all::<Config>().map(Self::of))
+    }
+}
+
+/// The stacks that have objects, an operator or a quota.
+pub struct Stacks<'a>(BTreeSet<&'a str>);
+
+impl<'a> Stacks<'a> {
+    pub fn of(view: &'a View) -> Self {
+        let mut stacks = assigned(view.cluster());
+        let quotas = view.cluster().into_iter().flat_map(|cluster| cluster.stack_quotas.keys());
+        stacks.extend(quotas.map(String::as_str));
+        stacks.extend(Member::all(view).map(|member| member.stack));
+        stacks.remove("");
+        Self(stacks)
+    }
+
+    /// Returns the stacks whose prefix is more specific than that of `stack`.
+    pub fn nested_in(&self, stack: &str) -> impl Iterator<Item = &'a str> {
+        let is_nested =
+            move |other: &&str| stack.is_empty() || stack::strip_prefix(other, stack).is_some();
+        self.0.iter().copied().filter(is_nested)
+    }
+
+    /// Denies an object a name that its stack does not own.
+    pub fn check_name<T: Stored>(&self, view: &View, object: &T) -> Result<(), ApiError> {
+        let (noun, name, stack) = (T::NOUN, object.name(), stack_of(object));
+        let deny = |reason: String| Err(ApiError::Denied(format!("{noun} {name}: {reason}")));
+        if stack.is_empty() {
+            if is_reserved(view, name) {
+                return deny("the name is reserved for a system object, or matches an id".into());
+            }
+        } else {
+            name::service(stack).map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+            if !name.starts_with(&format!("{stack}_")) {
+                return deny(format!("names in stack {stack} must start with {stack}_"));
+            }
+        }
+        match self.nested_in(stack).find(|other| stack::strip_prefix(name, other).is_some()) {
+            Some(owner) => deny(format!("names that start with {owner}_ belong to stack {owner}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether a name without a stack prefix could be mistaken for another object. Lookups prefer a
+/// name to an id prefix, and ids never contain the underscore of a stack prefix.
+fn is_reserved(view: &View, name: &str) -> bool {
+    let first_label = name.split('.').next().unwrap_or_default();
+    let mut ids = Member::all(view)
+        .map(|member| member.id)
+        .chain(view.all::<Task>().map(|task| task.id.as_str()));
+    let may_be_id = name.len() >= id::SHORT_LEN && name.bytes().all(|b| b.is_ascii_alphanumeric());
+    first_label.eq_ignore_ascii_case(stack::REGISTRY_NAME)
+        || (may_be_id && ids.any(|id| id.starts_with(name)))
+}
+
+/// Rejects a new stack whose prefix an enclosing stack already uses, if either has an operator.
+/// Otherwise the new stack would adopt a secret or volume that the other one has prepared.
+pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
+    let view = tx.view();
+    let assigned_now = assigned(view.cluster());
+    if assigned_now.is_empty() {
+        return Ok(());
+    }
+    let cluster_before = tx.written::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
+    let assigned_before = assigned(cluster_before);
+    let objects = entering::<Service>(tx).chain(entering::<Network>(tx));
+    let entered: BTreeMap<&str, &str> =
+        objects.chain(entering::<Secret>(tx)).chain(entering::<Config>(tx)).collect();
+    let candidates: BTreeSet<&str> = entered.values().chain(&assigned_now).copied().collect();
+    for stack in candidates.difference(&assigned_before).filter(|stack| stack.contains('_')) {
+        let is_assigned = assigned_now.contains(stack);
+        let existed =
+            |member: Member<'_>| member.stack == *stack && !entered.contains_key(member.id);
+        if !is_assigned && Member::all(view).any(existed) {
+            continue;
+        }
+        let overlaps = |member: &Member<'_>| {
+            (is_assigned || assigned_now.contains(member.stack))
+                && stack::strip_prefix(stack, member.stack).is_some()
+                && may_have_prefix(member.name, stack)
+        };
+        if let Some(Member { noun, name, stack: other, .. }) = Member::all(view).find(overlaps) {
+            return Err(ApiError::Conflict(format!(
+                "stack {stack} would own the name of {noun} {name} in stack {other}: choose a \
+                 stack name that does not start with {other}_"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the id and the stack of each object that a transaction has added to a stack.
+fn entering<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
+    tx.written::<T>().filter_map(|(before, after)| {
+        let after = after.filter(|after| before.map(stack_of) != Some(stack_of(*after)))?;
+        Some((after.id(), stack_of(after)))
+    })
+}
+
+/// Splits a name template into the text before its first action, and whether it has an action.
+pub fn literal_prefix(name: &str) -> (&str, bool) {
+    // `{{-` also trims the white space before it.
+    name.split_once("{{").map_or((name, false), |(literal, _)| (literal.trim_end(), true))
+}
+
+/// Whether a name, which may be a template, can start with the prefix of `stack`.
+pub fn may_have_prefix(name: &str, stack: &str) -> bool {
+    let (literal, is_template) = literal_prefix(name);
+    let head = stack.get(..literal.len());
+    stack::strip_prefix(literal, stack).is_some()
+        || (is_template && head.is_some_and(|head| head.eq_ignore_ascii_case(literal)))
+}

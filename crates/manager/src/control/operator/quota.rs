@@ -1,0 +1,134 @@
+//! Enforces stack quotas on operators' transactions, and reports their usage.
+//!
+//! A stack has a quota of its own once an admin has named it, for an operator or in a quota. All
+//! other objects share one quota, so creating more stacks does not raise the limit. A transaction is
+//! rejected only for a resource whose usage it increases.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::quota::{Resource, UNLIMITED};
+use swarm_api::*;
+use swarm_raft_store::{Transaction, View};
+
+use super::ownership::{assigned, stack_of};
+use super::usage::{Metered, Usage};
+use crate::error::ApiError;
+
+/// The key of the shared quota, and of the default for all stacks.
+const SHARED: &str = "";
+
+/// Usage by quota key.
+type Totals<'a> = BTreeMap<&'a str, Usage>;
+
+/// The quotas of a cluster.
+struct Quotas<'a> {
+    view: &'a View,
+    /// The stacks with a quota of their own, and [`SHARED`].
+    keys: BTreeSet<&'a str>,
+}
+
+impl<'a> Quotas<'a> {
+    fn of(view: &'a View) -> Self {
+        let mut keys = assigned(view.cluster());
+        let configured = view.cluster().into_iter().flat_map(|c| c.stack_quotas.keys());
+        keys.extend(configured.map(String::as_str).chain([SHARED]));
+        Self { view, keys }
+    }
+
+    /// Returns the limits that an admin has configured for this stack or as the default.
+    fn configured(&self, key: &str) -> StackQuota {
+        let entry = |key: &str| self.view.cluster()?.stack_quotas.get(key).copied();
+        entry(key).unwrap_or_default().or(&entry(SHARED).unwrap_or_default())
+    }
+
+    fn limit(&self, key: &str, resource: Resource) -> u64 {
+        self.configured(key).get(resource).unwrap_or(resource.default_limit())
+    }
+
+    fn add<'o, T: Metered>(&self, totals: &mut Totals<'a>, objects: impl Iterator<Item = &'o T>) {
+        for object in objects {
+            let key = self.keys.get(stack_of(object)).copied().unwrap_or(SHARED);
+            totals.entry(key).or_default().add(object.usage(self.view));
+        }
+    }
+
+    fn totals(&self) -> Totals<'a> {
+        let mut totals = Totals::new();
+        self.add(&mut totals, self.view.all::<Service>());
+        self.add(&mut totals, self.view.all::<Network>());
+        self.add(&mut totals, self.view.all::<Secret>());
+        self.add(&mut totals, self.view.all::<Config>());
+        totals
+    }
+
+    /// Adds the usage of the written objects before and after the transaction.
+    fn add_written<T: Metered>(&self, tx: &Transaction, (old, new): &mut (Totals<'a>, Totals<'a>)) {
+        self.add(old, tx.written::<T>().filter_map(|(before, _)| before));
+        self.add(new, tx.written::<T>().filter_map(|(_, after)| after));
+    }
+}
+
+/// Rejects a transaction that raises a stack's usage above its quota.
+pub fn check(tx: &Transaction) -> Result<(), ApiError> {
+    let quotas = Quotas::of(tx.view());
+    let mut written = (Totals::new(), Totals::new());
+    quotas.add_written::<Service>(tx, &mut written);
+    quotas.add_written::<Network>(tx, &mut written);
+    quotas.add_written::<Secret>(tx, &mut written);
+    quotas.add_written::<Config>(tx, &mut written);
+    let mut totals = None;
+    for (key, after) in written.1 {
+        let before = written.0.get(key).copied().unwrap_or_default();
+        for resource in Resource::ALL {
+            let limit = quotas.limit(key, resource);
+            let unlimited = |usage: Usage| usage.unlimited_tasks.get(resource).unwrap_or(0);
+            // The built-in default does not demand limits, so that ordinary stacks deploy.
+            let demands_limits =
+                quotas.configured(key).get(resource).is_some_and(|l| l != UNLIMITED);
+            if demands_limits && unlimited(after) > unlimited(before) {
+                return Err(missing_limit(key, resource));
+            }
+            if after.amount(resource) > before.amount(resource) {
+                let totals = totals.get_or_insert_with(|| quotas.totals());
+                let total = totals.get(key).map_or(0, |usage| usage.amount(resource));
+                if total > limit {
+                    return Err(exceeded(key, resource, total, limit));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn describe(key: &str) -> String {
+    match key {
+        SHARED => "the shared quota of the stacks without their own".to_owned(),
+        stack => format!("the quota of stack {stack}"),
+    }
+}
+
+fn exceeded(key: &str, resource: Resource, total: u64, limit: u64) -> ApiError {
+    let (name, total, limit) = (resource.name(), resource.format(total), resource.format(limit));
+    ApiError::Denied(format!(
+        "{} would be exceeded: {name} {total}, limit {limit}; an admin can raise it with 'swarmctl \
+         stack quota set'",
+        describe(key)
+    ))
+}
+
+fn missing_limit(key: &str, resource: Resource) -> ApiError {
+    let (quota, name) = (describe(key), resource.name());
+    ApiError::Denied(format!("{quota} limits {name}: set a limit for {name} on each service"))
+}
+
+/// Returns the limits and usage of every quota, the shared one first.
+pub fn statuses(view: &View) -> Vec<StackQuotaStatus> {
+    let quotas = Quotas::of(view);
+    let totals = quotas.totals();
+    let status = |key: &&str| StackQuotaStatus {
+        stack: (*key).to_owned(),
+        limits: Some(StackQuota::from_fn(|resource| Some(quotas.limit(key, resource)))),
+        used: Some(totals.get(key).copied().unwrap_or_default().amounts),
+    };
+    quotas.keys.iter().map(status).collect()
+}

@@ -1,0 +1,131 @@
+//! Authorizes an operator's writes of services and tasks: the grants that they need, and the
+//! objects that they refer to.
+
+use swarm_api::grant::Grant;
+use swarm_api::object::Stored;
+use swarm_api::*;
+
+use super::ownership::{literal_prefix, named_volumes, stack_of};
+use super::update::{changes_tasks, only_scales_or_restarts};
+use super::{Operator, admin_only, check_access, out_of_scope};
+use crate::error::ApiError;
+
+impl Operator<'_> {
+    /// Checks the creation or update of a service in one of the operator's stacks.
+    pub(super) fn check_service(
+        &self,
+        before: Option<&Service>,
+        after: &Service,
+    ) -> Result<(), ApiError> {
+        let Some(spec) = &after.spec else { return Ok(()) };
+        let old_spec = before.and_then(|before| before.spec.as_ref());
+        if let (Some(before), Some(old_spec)) = (before, old_spec) {
+            if only_scales_or_restarts(old_spec, spec)
+                && before.registry_auth == after.registry_auth
+            {
+                return Ok(());
+            }
+            if let Some(access) = self.host_access(before) {
+                let name = before.name();
+                let reason = format!(
+                    "service {name} has {access}, and the update does more than scale or restart it"
+                );
+                return Err(admin_only(self.client, &reason));
+            }
+        }
+        self.check_grants(old_spec, spec)?;
+        self.check_ports(before, after)?;
+        let is_redefined =
+            changes_tasks(old_spec, spec) || before.map(stack_of) != Some(stack_of(after));
+        if is_redefined {
+            self.check_references(spec)?;
+        }
+        let labels_changed = before.map(Service::labels) != Some(after.labels());
+        for mount in named_volumes(after) {
+            let (_, is_template) = literal_prefix(&mount.source);
+            let may_move = is_template && labels_changed;
+            if is_redefined || may_move {
+                let had_it = before.into_iter().flat_map(named_volumes).any(|old| old == mount);
+                self.check_volume(after, mount, may_move || !had_it)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the host access of a service or of its remaining tasks. During an update, tasks
+    /// of an earlier spec are restarted with the service's current labels.
+    fn host_access(&self, service: &Service) -> Option<String> {
+        let tasks = self.view.tasks_of_service(&service.id);
+        let mut tasks: Vec<&Task> = tasks.filter(|t| t.is_wanted() || !t.is_terminal()).collect();
+        tasks.dedup_by_key(|task| task.spec_version);
+        let earlier = tasks.into_iter().filter_map(|task| task.spec.as_deref());
+        service.task_spec().into_iter().chain(earlier).find_map(grant::host_access)
+    }
+
+    /// Denies every grant that an admin has not already given to the service.
+    fn check_grants(
+        &self,
+        before: Option<&ServiceSpec>,
+        after: &ServiceSpec,
+    ) -> Result<(), ApiError> {
+        let granted = before.map(grant::of_service).unwrap_or_default();
+        let is_new = |needed: &Grant| !granted.iter().any(|grant| grant.covers(needed));
+        match grant::of_service(after).into_iter().find(is_new) {
+            None => Ok(()),
+            Some(grant) => {
+                Err(admin_only(self.client, &format!("service {} requests {grant}", after.name())))
+            }
+        }
+    }
+
+    /// Denies a new ingress port that a process on a node listens on: the service would receive
+    /// that process's connections.
+    fn check_ports(&self, before: Option<&Service>, after: &Service) -> Result<(), ApiError> {
+        let old_ports = before.map_or(&[][..], Service::ports);
+        let is_taken = |port: &&PortConfig| {
+            let listens =
+                |node: &Node| node.program_ports(port.protocol()).contains(&port.published);
+            port.is_ingress() && !old_ports.contains(port) && self.view.all::<Node>().any(listens)
+        };
+        after.ports().iter().find(is_taken).map_or(Ok(()), |port| {
+            let reason = format!("port {} is used by a process on a node", port.published);
+            Err(admin_only(self.client, &reason))
+        })
+    }
+
+    fn check_references(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
+        spec.networks().iter().try_for_each(|network| self.check_network_use(&network.target))?;
+        let Some(container) = spec.container() else { return Ok(()) };
+        let secrets = container.secrets.iter();
+        let mut secrets = secrets.filter_map(|s| self.view.get::<Secret>(&s.secret_id));
+        secrets.try_for_each(|secret| check_access(self.client, secret))?;
+        let configs = container.configs.iter();
+        let mut configs = configs.filter_map(|c| self.view.get::<Config>(&c.config_id));
+        configs.try_for_each(|config| check_access(self.client, config))
+    }
+
+    /// Networks without a stack are shared by all stacks. Predefined networks have no object.
+    fn check_network_use(&self, id: &str) -> Result<(), ApiError> {
+        let is_shared = |n: &&Network| stack_of(*n).is_empty() && !stack::is_system(n.labels());
+        let owned = self.view.get::<Network>(id).filter(|network| !is_shared(network));
+        owned.map_or(Ok(()), |network| check_access(self.client, network))
+    }
+
+    /// Checks that a running task may be connected to or disconnected from a network.
+    pub(super) fn check_task(&self, before: Option<&Task>, task: &Task) -> Result<(), ApiError> {
+        let name = task.slot_name();
+        if !self.client.may_change_object(task.service_annotations.as_ref()) {
+            return Err(out_of_scope(
+                self.client,
+                &format!("task {name} belongs to another stack"),
+            ));
+        }
+        if let Some(access) = task.spec.as_deref().and_then(grant::host_access) {
+            return Err(admin_only(self.client, &format!("task {name} has {access}")));
+        }
+        let old = before.map_or(&[][..], |task| &task.networks);
+        let ids = task.networks.iter().map(|attachment| &attachment.network_id);
+        let mut added = ids.filter(|id| old.iter().all(|old| old.network_id != **id));
+        added.try_for_each(|id| self.check_network_use(id))
+    }
+}

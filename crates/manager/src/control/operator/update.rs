@@ -1,0 +1,51 @@
+//! Classifies an update of a service, and applies the settings that operators' services must have.
+
+use swarm_api::service_spec::Mode;
+use swarm_api::*;
+
+use super::restricted;
+use crate::error::ApiError;
+
+/// Whether an update only scales or restarts the service. This is the complete list of changes
+/// that an operator may make to a service with host access: all other fields must be equal.
+pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let mut allowed = before.clone();
+    if let (Some(Mode::Replicated(_)), Some(Mode::Replicated(_))) = (before.mode, after.mode) {
+        (allowed.mode, allowed.autoscale) = (after.mode, after.autoscale);
+    }
+    if let (Some(task), Some(requested)) = (&mut allowed.task, &after.task) {
+        task.force_update = requested.force_update;
+    }
+    // Only selects where the Docker API shows the networks.
+    allowed.has_own_networks = after.has_own_networks;
+    allowed == *after
+}
+
+/// Whether the task template is new or differs in more than the restart counter.
+pub fn changes_tasks(before: Option<&ServiceSpec>, after: &ServiceSpec) -> bool {
+    let template = |spec: &ServiceSpec| Some(TaskSpec { force_update: 0, ..spec.task.clone()? });
+    before.is_none_or(|before| template(before) != template(after))
+}
+
+/// Gives a private user namespace to tasks that an operator defines. A spec with host access is
+/// left unchanged, so that the authorization check reports it.
+pub fn require_private_userns(
+    client: Option<&ApiClient>,
+    before: Option<&ServiceSpec>,
+    spec: &mut ServiceSpec,
+) -> Result<(), ApiError> {
+    if restricted(client).is_none() || !changes_tasks(before, spec) {
+        return Ok(());
+    }
+    let name = spec.name().to_owned();
+    let Some(task) = spec.task.as_mut().filter(|task| grant::host_access(task).is_none()) else {
+        return Ok(());
+    };
+    if let Some(reason) = userns::obstacle(task) {
+        return Err(ApiError::Invalid(format!(
+            "service {name}: an operator's service needs a private user namespace: {reason}"
+        )));
+    }
+    task.container.iter_mut().for_each(|container| container.set_userns(Userns::Private));
+    Ok(())
+}

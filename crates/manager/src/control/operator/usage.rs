@@ -1,0 +1,129 @@
+//! Computes the quota usage of objects: the maximum that they can use without another API
+//! call.
+
+use prost::Message;
+use swarm_api::quota::Resource;
+use swarm_api::service_spec::Mode;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+/// Amounts of the quota's resources. Sums saturate.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Usage {
+    pub amounts: StackQuota,
+    /// For CPU and memory, the number of tasks that have no limit.
+    pub unlimited_tasks: StackQuota,
+}
+
+impl Usage {
+    /// Returns the amount of a resource.
+    pub fn amount(&self, resource: Resource) -> u64 {
+        self.amounts.get(resource).unwrap_or(0)
+    }
+
+    /// Adds the usage of another object.
+    pub fn add(&mut self, other: Self) {
+        *self = self.combine(other, u64::saturating_add);
+    }
+
+    fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
+        let combine = |one: StackQuota, other: StackQuota| {
+            StackQuota::from_fn(|r| {
+                Some(operation(one.get(r).unwrap_or(0), other.get(r).unwrap_or(0)))
+            })
+        };
+        Self {
+            amounts: combine(self.amounts, other.amounts),
+            unlimited_tasks: combine(self.unlimited_tasks, other.unlimited_tasks),
+        }
+    }
+
+    fn of_object(spec: Option<&impl Message>) -> Self {
+        let size_bytes = spec.map(|spec| spec.encoded_len() as u64);
+        let amounts = StackQuota { objects: Some(1), size_bytes, ..StackQuota::default() };
+        Self { amounts, ..Self::default() }
+    }
+}
+
+/// An object that counts against its stack's quota.
+pub trait Metered: object::Stored {
+    /// Returns its usage in the cluster that `view` shows.
+    fn usage(&self, view: &View) -> Usage;
+}
+
+impl Metered for Secret {
+    fn usage(&self, _: &View) -> Usage {
+        Usage::of_object(self.spec.as_ref())
+    }
+}
+
+impl Metered for Config {
+    fn usage(&self, _: &View) -> Usage {
+        Usage::of_object(self.spec.as_ref())
+    }
+}
+
+impl Metered for Network {
+    fn usage(&self, _: &View) -> Usage {
+        if self.pending_delete { Usage::default() } else { Usage::of_object(self.spec.as_ref()) }
+    }
+}
+
+impl Metered for Service {
+    fn usage(&self, view: &View) -> Usage {
+        let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
+        let specs = self.spec.iter().chain(previous).map(|spec| of_spec(view, spec));
+        specs.fold(Usage::default(), |most, usage| most.combine(usage, u64::max))
+    }
+}
+
+/// Whether the managers may still return to the previous spec because an update fails.
+fn may_roll_back(view: &View, service: &Service) -> bool {
+    let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
+    let is_outdated = |task: &Task| task.is_wanted() && task.spec_version != service.spec_version;
+    config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback)
+        && (service.update_state() == UpdateState::Updating
+            || service.spec_version != service.previous_spec_version
+                && service.update_status.is_none()
+            || view.tasks_of_service(&service.id).any(is_outdated))
+}
+
+fn of_spec(view: &View, spec: &ServiceSpec) -> Usage {
+    let nodes = view.count::<Node>().max(1) as u64;
+    // A job's completed tasks stay in the store, but use no CPU or memory.
+    let (tasks, running) = match spec.mode() {
+        Mode::Replicated(mode) => {
+            let most = mode.replicas.max(spec.autoscale.map_or(0, |autoscale| autoscale.max));
+            (most, most)
+        }
+        Mode::ReplicatedJob(job) => {
+            (job.total_completions, job.max_concurrent.min(job.total_completions))
+        }
+        Mode::Global(_) | Mode::GlobalJob(_) => (nodes, nodes),
+    };
+    let kept_runs = spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history));
+    let copies = tasks.saturating_mul(kept_runs + 1).saturating_add(1);
+
+    let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
+    let limits = resources.limits.unwrap_or_default();
+    let reservations = resources.reservations.unwrap_or_default();
+    let total = |field: fn(&Resources) -> i64| {
+        let per_task = u64::try_from(field(&limits).max(field(&reservations))).unwrap_or(0);
+        Some(per_task.saturating_mul(running))
+    };
+    let unlimited = |limit: i64| Some(if limit > 0 { 0 } else { running });
+    Usage {
+        amounts: StackQuota {
+            replicas: Some(tasks),
+            nano_cpus: total(|resources| resources.nano_cpus),
+            memory_bytes: total(|resources| resources.memory_bytes),
+            objects: Some(1),
+            size_bytes: Some(copies.saturating_mul(spec.encoded_len() as u64)),
+        },
+        unlimited_tasks: StackQuota {
+            nano_cpus: unlimited(limits.nano_cpus),
+            memory_bytes: unlimited(limits.memory_bytes),
+            ..StackQuota::default()
+        },
+    }
+}

@@ -1,0 +1,57 @@
+//! The calls that list and configure stack quotas. `operator::quota` enforces them.
+
+use swarm_api::*;
+
+use super::context::{ControlContext, stored_cluster};
+use super::operator;
+use crate::error::ApiError;
+
+/// Maximum number of configured quotas. They are all stored in the cluster object.
+const MAX_QUOTAS: usize = 1024;
+
+pub async fn list(
+    context: &ControlContext,
+    _: ListStackQuotasRequest,
+) -> Result<ListStackQuotasResponse, ApiError> {
+    Ok(ListStackQuotasResponse { quotas: operator::quota::statuses(&context.view().await?) })
+}
+
+pub async fn set(
+    context: &ControlContext,
+    request: SetStackQuotaRequest,
+) -> Result<SetStackQuotaResponse, ApiError> {
+    let SetStackQuotaRequest { stack, quota } = request;
+    if !stack.is_empty() {
+        name::service(&stack).map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+    }
+    let written = context.write_once(|tx| {
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        let entry = cluster.stack_quotas.entry(stack.clone()).or_default();
+        *entry = quota.unwrap_or_default().or(entry);
+        if cluster.stack_quotas.len() > MAX_QUOTAS {
+            let text = format!("the cluster already has {MAX_QUOTAS} quotas: remove one first");
+            return Err(ApiError::Conflict(text));
+        }
+        Ok(tx.update(cluster)?)
+    });
+    written.await.map(|_| SetStackQuotaResponse {})
+}
+
+pub async fn remove(
+    context: &ControlContext,
+    request: RemoveStackQuotaRequest,
+) -> Result<RemoveStackQuotaResponse, ApiError> {
+    let written = context.write_once(|tx| {
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        if cluster.stack_quotas.remove(&request.stack).is_none() {
+            return Err(ApiError::NotFound(format!("no {} is set", subject(&request.stack))));
+        }
+        Ok(tx.update(cluster)?)
+    });
+    written.await.map(|_| RemoveStackQuotaResponse {})
+}
+
+/// Names a quota in errors and audit events.
+pub fn subject(stack: &str) -> String {
+    if stack.is_empty() { "default quota".to_owned() } else { format!("quota {stack}") }
+}

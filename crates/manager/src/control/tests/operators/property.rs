@@ -1,0 +1,159 @@
+//! Property: no sequence of an operator's calls changes what another stack's names resolve to,
+//! whether those names are created before or after the calls.
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use swarm_raft_store::View;
+
+use super::*;
+
+const OWN: &str = "shop";
+const STACKS: &[&str] = &[OWN, OWN, OWN, OWN, "bank", "shop_db", "Shop", ""];
+const NAMES: &[&str] = &[
+    "shop_web",
+    "shop_web",
+    "shop_api",
+    "shop_db",
+    "shop_db_pg",
+    "shop_DB_pg",
+    "shop_Cache",
+    "Shop_web",
+    "bank_db",
+    "BANK_db",
+    "db",
+    "cache",
+    "pg",
+];
+/// The stack, name and alias of each service that an admin may create.
+const VICTIMS: &[(&str, &str, &str)] =
+    &[("bank", "bank_db", "db"), ("shop_db", "shop_db_pg", "pg"), ("", "cache", "shop_cache")];
+
+#[derive(Debug, Clone, Copy)]
+enum Call {
+    CreateService,
+    CreateSecret,
+    CreateConfig,
+    CreateNetwork,
+    AddAlias,
+    SetHostname,
+    SetStack,
+    RollBack,
+    RemoveService,
+    RemoveSecret,
+    RemoveNetwork,
+    /// An admin creates a victim service and secret.
+    Victim(usize),
+}
+
+type Step = (Call, &'static str, &'static str, &'static str);
+
+fn step() -> impl Strategy<Value = Step> {
+    use Call::*;
+    let others = vec![CreateSecret, CreateConfig, CreateNetwork, RemoveSecret, RemoveNetwork];
+    let call = prop_oneof![
+        3 => Just(CreateService),
+        3 => select(vec![AddAlias, SetHostname, SetStack, RollBack, RemoveService]),
+        2 => select(others),
+        1 => (0..VICTIMS.len()).prop_map(Victim),
+    ];
+    (call, select(STACKS), select(NAMES), select(NAMES))
+}
+
+/// Sends a request. It may be denied: only its effect matters.
+async fn apply(root: &ControlContext, ci: &ControlContext, (call, stack, name, other): Step) {
+    let service = |name, stack, alias| {
+        let mut spec = service_of(name, stack);
+        attach(&mut spec, "shared", &[alias]);
+        spec
+    };
+    let (annotations, reference) = (of_stack(name, stack), name.to_owned());
+    match call {
+        Call::CreateService => drop(make(ci, service(name, stack, other)).await),
+        Call::CreateSecret => drop(secret_of(ci, name, stack).await),
+        Call::CreateConfig => {
+            let spec = Some(ConfigSpec { annotations, data: vec![1], ..Default::default() });
+            drop(config::create(ci, CreateConfigRequest { spec }).await);
+        }
+        Call::CreateNetwork => {
+            let spec = Some(NetworkSpec { annotations, ..Default::default() });
+            drop(network::create(ci, CreateNetworkRequest { spec }).await);
+        }
+        Call::AddAlias => {
+            let add = |s: &mut ServiceSpec| {
+                s.task.as_mut().unwrap().networks[0].aliases.push(other.into())
+            };
+            drop(edit(ci, name, add).await);
+        }
+        Call::SetHostname => drop(edit(ci, name, |s| container(s).hostname = other.into()).await),
+        Call::SetStack => drop(edit(ci, name, |s| s.annotations = annotations).await),
+        Call::RollBack => drop(roll_back(ci, name).await),
+        Call::RemoveService => {
+            drop(service::remove(ci, RemoveServiceRequest { service: reference }).await)
+        }
+        Call::RemoveSecret => {
+            drop(secret::remove(ci, RemoveSecretRequest { secret: reference }).await)
+        }
+        Call::RemoveNetwork => {
+            drop(network::remove(ci, RemoveNetworkRequest { network: reference }).await)
+        }
+        Call::Victim(index) => {
+            let (stack, name, alias) = VICTIMS[index];
+            drop(make(root, service(name, stack, alias)).await);
+            drop(secret_of(root, name, stack).await);
+        }
+    }
+}
+
+/// The stack, name, id and version of the objects of one kind.
+fn objects<T: Stored>(view: &View) -> impl Iterator<Item = (String, String, String, u64)> {
+    view.all::<T>().map(|object| {
+        let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));
+        let (name, id) = (object.name().to_lowercase(), object.id().to_owned());
+        (stack.cloned().unwrap_or_default(), name, id, object.version())
+    })
+}
+
+fn all_objects(view: &View) -> Vec<(String, String, String, u64)> {
+    let others = objects::<Secret>(view).chain(objects::<Config>(view));
+    objects::<Service>(view).chain(objects::<Network>(view)).chain(others).collect()
+}
+
+async fn run(steps: Vec<Step>) {
+    let (root, ci) = contexts(&[OWN]).await;
+    shared_network(&root).await;
+    for step in steps {
+        let before = all_objects(&root.store.view());
+        apply(&root, &ci, step).await;
+        let view = root.store.view();
+        let (own, foreign): (Vec<_>, Vec<_>) =
+            all_objects(&view).into_iter().partition(|o| o.0 == OWN);
+        if !matches!(step.0, Call::Victim(_)) {
+            let before: Vec<_> = before.into_iter().filter(|object| object.0 != OWN).collect();
+            assert_eq!(before, foreign, "{step:?} changed another stack");
+        }
+        let has_nested = foreign.iter().any(|object| object.0 == "shop_db");
+        let is_own =
+            |name: &str| name.starts_with("shop_") && !(has_nested && name.starts_with("shop_db_"));
+        assert!(own.iter().all(|object| is_own(&object.1)), "{step:?}: {own:?}");
+
+        let is_attacker = |s: &&Service| own.iter().any(|object| object.2 == s.id);
+        let (attackers, victims): (Vec<_>, Vec<_>) = view.all::<Service>().partition(is_attacker);
+        let taken: Vec<String> =
+            victims.into_iter().flat_map(|s| visible_names(&view, s)).collect();
+        for name in attackers.into_iter().flat_map(|service| visible_names(&view, service)) {
+            assert!(is_own(&name) && !taken.contains(&name), "{step:?} exports {name}");
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn no_operator_calls_change_what_another_stacks_name_resolves_to(
+        steps in proptest::collection::vec(step(), 1..30),
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.unwrap().block_on(run(steps));
+    }
+}
