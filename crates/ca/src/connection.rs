@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -57,17 +57,6 @@ impl Connected for Connection {
     }
 }
 
-/// A connection over the local socket; the socket's file mode says who may open it.
-pub struct LocalConnection(pub UnixStream);
-
-impl Connected for LocalConnection {
-    type ConnectInfo = Caller;
-
-    fn connect_info(&self) -> Caller {
-        Caller::Local
-    }
-}
-
 macro_rules! delegate_io {
     ($type:ident, $field:tt $(, $ended:ident)?) => {
         impl AsyncRead for $type {
@@ -111,4 +100,3 @@ macro_rules! delegate_io {
 
 delegate_io!(Connection, stream, ended);
 delegate_io!(ClientConnection, stream, ended);
-delegate_io!(LocalConnection, 0);

@@ -24,7 +24,7 @@ mod trust;
 
 pub use caller::{Caller, caller_of};
 pub use clients::{ApiTls, ClientConnection, ClientFiles, ClientInfo, FindClient, see_off, signer};
-pub use connection::{Connection, LocalConnection};
+pub use connection::Connection;
 pub use credentials::Credentials;
 pub use digest::digest_of_pem;
 pub use error::CaError;

@@ -1,5 +1,6 @@
 //! Starts a container: it gets addresses, a network namespace, names and ports of the host, and then runs.
 
+use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Instant;
@@ -265,9 +266,10 @@ impl Containers {
         }
         let mut ports = settings.ports.clone();
         if settings.publish_all {
+            let mut seen: HashSet<_> =
+                ports.iter().map(|p| (p.target, p.protocol.name())).collect();
             for (target, protocol) in self.exposed(container).await {
-                let has = |p: &PortRange| p.target == target && p.protocol == protocol;
-                if !ports.iter().any(has) {
+                if seen.insert((target, protocol.name())) {
                     ports.push(PortRange { host_ip: None, published: (0, 0), target, protocol });
                 }
             }

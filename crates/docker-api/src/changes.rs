@@ -14,7 +14,7 @@ pub async fn finish(State(changes): State<TaskTracker>, request: Request, next: 
     if only_looks || request.uri().path().ends_with("/wait") {
         return next.run(request).await;
     }
-    match changes.spawn(async move { next.run(request).await }).await {
+    match swarm_budget::spawn(changes.track_future(next.run(request))).await {
         Ok(answer) => answer,
         // It is never aborted.
         Err(error) => std::panic::resume_unwind(error.into_panic()),

@@ -2,17 +2,14 @@
 //! daemon knows only the containers of its node.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use axum::body::{Body, Bytes, to_bytes};
+use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::HOST;
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::upgrade::{OnUpgrade, on};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -20,9 +17,7 @@ use serde_json::Value;
 use swarm_api::FindTaskContainerRequest;
 use swarm_client::engine::EngineError;
 use tokio::io::copy_bidirectional;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::access::Access;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::version::Version;
@@ -31,10 +26,6 @@ use crate::version::Version;
 const EXECS: usize = 4096;
 /// Bytes of the answer that has the id of a command.
 const ANSWER_MAX: usize = 64 << 10;
-/// Requests at a time whose answers come from other nodes. Each has a connection of its own there.
-const REQUESTS: usize = 1024;
-/// The same for clients that may only look: so many watch, and none of them can keep a node from its work.
-const REQUESTS_READ_ONLY: usize = 64;
 /// What stands in the place of a container's name in paths that are about no single one.
 const NO_CONTAINER: [&str; 3] = ["create", "json", "prune"];
 
@@ -48,8 +39,6 @@ pub struct Elsewhere {
     api: Api,
     /// Ids of commands, each with its node; the newest last.
     execs: Arc<Mutex<VecDeque<(String, String)>>>,
-    places: Arc<Semaphore>,
-    places_read_only: Arc<Semaphore>,
 }
 
 /// Answers a request here, or has the node answer that it concerns.
@@ -64,9 +53,7 @@ pub async fn pass_on(State(elsewhere): State<Elsewhere>, request: Request, next:
 
 impl Elsewhere {
     pub fn new(api: Api) -> Self {
-        let places = |count| Arc::new(Semaphore::new(count));
-        let (places, places_read_only) = (places(REQUESTS), places(REQUESTS_READ_ONLY));
-        Self { api, execs: Arc::default(), places, places_read_only }
+        Self { api, execs: Arc::default() }
     }
 
     /// The same for somebody else, who asks by `api`.
@@ -98,12 +85,6 @@ impl Elsewhere {
     }
 
     async fn ask(&self, node: &str, mut request: Request) -> Result<Response> {
-        let is_read_only = request.extensions().get() == Some(&Access::ReadOnly);
-        let places = if is_read_only { &self.places_read_only } else { &self.places };
-        let place = places.clone().try_acquire_owned().map_err(|_| {
-            let text = "too many requests for containers of other nodes are being answered";
-            Error::new(StatusCode::TOO_MANY_REQUESTS, text)
-        })?;
         let wish = request.extensions_mut().remove::<OnUpgrade>();
         let version = request.extensions().get::<Version>();
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
@@ -122,17 +103,13 @@ impl Elsewhere {
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS
             && let Some(wish) = wish
         {
-            let connected = connect(wish, on(&mut answer));
-            tokio::spawn(async move {
-                connected.await;
-                drop(place);
-            });
+            swarm_budget::spawn(connect(wish, on(&mut answer)));
             return Ok(answer.map(Body::new));
         }
         if makes_exec && answer.status() == StatusCode::CREATED {
             return self.remember(node, answer.map(Body::new)).await;
         }
-        Ok(answer.map(|body| Body::new(Placed { body, _place: place })))
+        Ok(answer.map(Body::new))
     }
 
     /// Notes where the command is that an answer tells of.
@@ -149,32 +126,6 @@ impl Elsewhere {
             execs.push_back((id.to_owned(), node.to_owned()));
         }
         Ok(Response::from_parts(head, Body::from(body)))
-    }
-}
-
-/// The body of an answer, which keeps its place until its end.
-struct Placed {
-    body: Incoming,
-    _place: OwnedSemaphorePermit,
-}
-
-impl HttpBody for Placed {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<std::result::Result<Frame<Bytes>, hyper::Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 

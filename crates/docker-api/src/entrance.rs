@@ -5,12 +5,18 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use swarm_budget::Account;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 use crate::user::User;
+
+/// The response to a connection that exceeds its caller's connection limit.
+pub const TOO_MANY_CONNECTIONS: &[u8] =
+    b"HTTP/1.0 429 Too Many Requests\r\nContent-Type: application/json\r\n\r\n\
+{\"message\":\"this client exceeded its budget: too many open connections\"}\n";
 
 /// A client that was let in.
 #[derive(Debug)]
@@ -19,6 +25,8 @@ pub struct Guest<S> {
     pub access: Access,
     /// Who it is, if the managers know.
     pub user: Option<User>,
+    /// The budget and thread pool of the connection; `None` serves it in place, without limits.
+    pub account: Option<Account>,
     /// Whether the client is being answered now. An entrance with too many clients may cut off one that is not.
     pub is_busy: Arc<AtomicBool>,
     /// Cancelled when another client gets the place of this one, which may be being answered.
@@ -65,7 +73,8 @@ impl Entrance for Socket {
 
     async fn admit(&self, newcomer: UnixStream) -> Option<Guest<UnixStream>> {
         let (is_busy, until) = (Arc::default(), CancellationToken::new());
-        Some(Guest { stream: newcomer, access: self.access, user: None, is_busy, until })
+        let access = self.access;
+        Some(Guest { stream: newcomer, access, user: None, account: None, is_busy, until })
     }
 
     fn handle(stream: &UnixStream) -> Option<UnixStream> {

@@ -61,6 +61,7 @@ impl From<Status> for Error {
     /// The statuses are those that Docker gives for the codes of its own managers.
     fn from(status: Status) -> Self {
         let code = match status.code() {
+            _ if swarm_budget::is_exceeded(&status) => StatusCode::TOO_MANY_REQUESTS,
             Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => {
                 StatusCode::BAD_REQUEST
             }

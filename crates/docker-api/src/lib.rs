@@ -58,7 +58,7 @@ pub use access::Access;
 use access::ByAccess;
 pub use api::{Api, Assigned, Facts};
 use elsewhere::{Elsewhere, PassedOn};
-pub use entrance::{Entrance, Guest, Socket};
+pub use entrance::{Entrance, Guest, Socket, TOO_MANY_CONNECTIONS};
 pub use user::{Speak, User};
 
 /// What clients get, at any number of entrances: clones share it.
@@ -98,7 +98,8 @@ impl Answers {
         let access = Access::Full;
         let routes = Router::new().fallback_service(self.routes.of(access, user));
         let (is_busy, until) = (Arc::default(), CancellationToken::new());
-        let guest = Guest { stream: connection, access, user: None, is_busy, until };
+        let account = swarm_budget::current();
+        let guest = Guest { stream: connection, access, user: None, account, is_busy, until };
         server::answer(guest, None, routes.layer(Extension(PassedOn)), self.stopping).await;
     }
 

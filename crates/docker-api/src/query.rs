@@ -1,6 +1,7 @@
 //! The part of a request after `?`, and the filters in it.
 
 mod matching;
+mod pattern;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,10 @@ use serde_json::Value;
 use crate::error::{Error, Result};
 
 pub use matching::{TRUTH, is_true};
+pub use pattern::Patterns;
+
+/// Most values of all filters together. `docker service ls` sends one for each service.
+const MAX_VALUES: usize = 2048;
 
 /// Parameters in their order; one may come more than once.
 #[derive(Debug, Default)]
@@ -73,6 +78,11 @@ impl Query {
     /// The filters, each of which is one of `allowed`.
     pub fn filters(&self, allowed: &[&str]) -> Result<Filters> {
         let filters = Filters::parse(self.text("filters"))?;
+        let count: usize = filters.0.values().map(Vec::len).sum();
+        if count > MAX_VALUES {
+            let text = format!("invalid filters: {count} values, at most {MAX_VALUES} are allowed");
+            return Err(Error::invalid(text));
+        }
         match filters.0.keys().find(|key| !allowed.contains(&key.as_str())) {
             Some(unknown) => Err(Error::invalid(format!(
                 "invalid filter '{unknown}': allowed are {}",

@@ -1,5 +1,6 @@
 //! Connections of the API: accepted within limits, and ended when the daemon stops, whatever clients do.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -10,12 +11,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use swarm_budget::{Account, Protocol};
 use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -26,6 +28,7 @@ use tower::ServiceExt;
 
 use crate::access::ByAccess;
 use crate::entrance::{Entrance, Guest};
+use crate::error::Error;
 use crate::unread::Whole;
 
 /// Open connections: more than tools of a host keep, few enough that a flood of them costs little memory.
@@ -81,9 +84,33 @@ async fn converse<E: Entrance>(
 ) {
     let admitted = cancel.run_until_cancelled(entrance.admit(newcomer)).await;
     let Some(mut guest) = admitted.flatten() else { return };
-    let routes = routes.of(guest.access, guest.user.take());
-    let handle = E::handle(&guest.stream);
-    answer(guest, handle, routes, cancel).await;
+    let (account, evicted) = (guest.account.clone(), guest.until.clone());
+    let serving = async move {
+        let routes = routes.of(guest.access, guest.user.take());
+        let handle = E::handle(&guest.stream);
+        answer(guest, handle, routes, cancel).await;
+    };
+    match account {
+        // A throttled connection would notice its eviction late, and keep other callers from connecting until then.
+        Some(account) => drop(evicted.run_until_cancelled(account.run(serving)).await),
+        None => serving.await,
+    }
+}
+
+/// Routes a request within the budget of `account`.
+async fn route(routes: Router, account: Option<Account>, request: Request<Whole>) -> Response {
+    let handler = |request: Request<Body>| async move {
+        let Ok(response) = routes.oneshot(request).await;
+        response
+    };
+    let Some(account) = account else { return handler(request.map(Body::new)).await };
+    let served = account.serve(Protocol::Http, request, |request| handler(request.map(Body::new)));
+    match served.await {
+        Ok(response) => response.map(Body::new),
+        Err(exceeded) => {
+            Error::new(StatusCode::TOO_MANY_REQUESTS, exceeded.to_string()).into_response()
+        }
+    }
 }
 
 /// Answers a client that was let in, until it has gone. See [`Entrance::handle`] for the second handle.
@@ -95,11 +122,12 @@ pub async fn answer<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Guest { stream, is_busy, until, .. } = guest;
+    let Guest { stream, account, is_busy, until, .. } = guest;
     let service = service_fn(move |request: Request<Incoming>| {
         is_busy.store(true, Ordering::Relaxed);
-        let (answer, is_busy) = (routes.clone().oneshot(Whole::of(request)), is_busy.clone());
-        async move { answer.await.map(|answer| idle_after(answer, is_busy)) }
+        let response = route(routes.clone(), account.clone(), Whole::of(request));
+        let is_busy = is_busy.clone();
+        async move { Ok::<_, Infallible>(idle_after(response.await, is_busy)) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

@@ -63,8 +63,8 @@ impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Drop for Whole<B> {
     fn drop(&mut self) {
         let rest = self.body.take().filter(|body| !body.is_end_stream() && !self.is_offered);
         // There is no runtime any more when the daemon ends.
-        if let (Some(rest), Ok(runtime)) = (rest, Handle::try_current()) {
-            runtime.spawn(forget(rest));
+        if let (Some(rest), Ok(_)) = (rest, Handle::try_current()) {
+            swarm_budget::spawn(forget(rest));
         }
     }
 }

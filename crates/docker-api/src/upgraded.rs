@@ -42,7 +42,7 @@ impl Wish {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        tokio::spawn(async move {
+        swarm_budget::spawn(async move {
             match self.0.await {
                 Ok(connection) => converse(TokioIo::new(connection)).await,
                 Err(error) => tracing::debug!(%error, "a client has gone before its stream"),

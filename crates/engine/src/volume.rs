@@ -169,8 +169,13 @@ impl VolumeStore {
     /// The disk space that the volume uses, in bytes.
     pub async fn size(&self, name: &str) -> Result<u64, EngineError> {
         let content = self.get(name).await?.mountpoint;
-        let _turn = turn().await;
-        blocking(move || size_of(&content).map_err(EngineError::io("measure a volume"))).await
+        let turn = turn().await;
+        blocking(move || {
+            // The walk continues if the client disconnects, so it must own the permit.
+            let _turn = turn;
+            size_of(&content).map_err(EngineError::io("measure a volume"))
+        })
+        .await
     }
 
     /// Names of the containers that have the volume.

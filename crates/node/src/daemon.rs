@@ -11,6 +11,7 @@ use swarm_api::images_server::ImagesServer;
 use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::volumes_server::VolumesServer;
+use swarm_budget::{Budgets, Pool};
 use swarm_containers::{Containers, ContainersConfig};
 use swarm_engine::{ContainerState, Phase};
 use swarm_overlay_net::NodeNet;
@@ -36,8 +37,8 @@ const LOCAL_SERVICES: [&str; 4] =
     ["/swarm.v1.NodeControl/", "/swarm.v1.NodeEngine/", "/swarm.v1.Images/", "/swarm.v1.Volumes/"];
 
 /// Runs the daemon until `cancel`, or until it cannot go on.
-pub async fn run(args: Args, cancel: CancellationToken) -> Result<()> {
-    let host = Arc::new(Host::open(args, cancel.clone()).await?);
+pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<()> {
+    let host = Arc::new(Host::open(args, budgets, cancel.clone()).await?);
     let path = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
     let listener = bind_local(&path).await.with_context(|| format!("bind {}", path.display()))?;
     let membership = Arc::new(Membership::resume(host.clone()).await?);
@@ -56,7 +57,8 @@ pub async fn run(args: Args, cancel: CancellationToken) -> Result<()> {
     let docker = DockerApi::serve(&host, router.clone(), containers.clone()).await?;
     ui::serve(&host, router.clone()).await?;
     // Whoever gets an answer here finds Docker's sockets too. Until then, connections wait.
-    let serving = tokio::spawn(serve_local(listener, host.engine.clone(), router, cancel.clone()));
+    let (engine, budgets) = (host.engine.clone(), host.budgets.clone());
+    let serving = tokio::spawn(serve_local(listener, engine, router, budgets, cancel.clone()));
     tracing::info!(socket = %path.display(), "swarmd is up");
     let relocation = tokio::spawn({
         let membership = membership.clone();
@@ -72,7 +74,7 @@ pub async fn run(args: Args, cancel: CancellationToken) -> Result<()> {
     let has_containers = membership.member().await.is_some() || host.engine.list().iter().any(runs);
     membership.stop().await;
     relocation.await.context("follow the host's addresses")?;
-    serving.await.context("local socket")?.context("local socket")?;
+    serving.await.context("local socket")?;
     docker.finish(has_containers).await?;
     containers.finish().await;
     let _ = std::fs::remove_file(&path);
@@ -87,7 +89,10 @@ async fn users_containers(host: &Arc<Host>) -> Result<Containers> {
     let of_net = host.clone();
     let net = move || -> BoxFuture<'static, Result<NodeNet, String>> {
         let host = of_net.clone();
-        Box::pin(async move { network::of_host(&host).await.map_err(|e| format!("{e:#}")) })
+        // The agent uses the same data plane, so its tasks must not start on an API pool.
+        let runtime = host.budgets.runtime(Pool::Cluster).clone();
+        let opening = async move { network::of_host(&host).await.map_err(|e| format!("{e:#}")) };
+        Box::pin(async move { runtime.spawn(opening).await.map_err(|e| e.to_string())? })
     };
     let config = ContainersConfig {
         engine: host.engine.clone(),

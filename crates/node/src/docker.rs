@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use parking_lot::Mutex;
-use swarm_ca::{Caller, ClientConnection};
+use swarm_budget::Pool;
+use swarm_ca::Caller;
 use swarm_client::Client;
 use swarm_containers::Containers;
 use swarm_docker_api::{Answers, Api, Entrance, Speak, User};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tonic::transport::server::TcpConnectInfo;
@@ -32,7 +32,7 @@ use self::port::Port;
 use self::sockets::Sockets;
 use crate::args::Args;
 use crate::host::Host;
-use crate::server::clients::Calls;
+use crate::server::clients::{Accepted, Calls};
 use crate::server::router::Router;
 use crate::state::settings::Settings;
 
@@ -65,8 +65,8 @@ impl DockerApi {
             let calls = Calls { router, session: host.session.subscribe() };
             serving.spawn(calls.serve(accepted, cancel.clone()));
         }
-        listeners.into_iter().for_each(|socket| serve(&mut serving, socket, &answers, cancel));
-        ports.into_iter().for_each(|port| serve(&mut serving, port, &answers, cancel));
+        listeners.into_iter().for_each(|socket| serve(&mut serving, socket, &answers, host));
+        ports.into_iter().for_each(|port| serve(&mut serving, port, &answers, host));
         Ok(Self { serving, sockets })
     }
 
@@ -83,13 +83,10 @@ impl DockerApi {
     }
 }
 
-fn serve(
-    serving: &mut JoinSet<()>,
-    entrance: impl Entrance,
-    answers: &Answers,
-    cancel: &CancellationToken,
-) {
-    serving.spawn(answers.clone().serve(entrance, cancel.clone()));
+fn serve(serving: &mut JoinSet<()>, entrance: impl Entrance, answers: &Answers, host: &Host) {
+    // Only accepting happens there. Each connection moves to the pool of its caller.
+    let runtime = host.budgets.runtime(Pool::Admin);
+    serving.spawn_on(answers.clone().serve(entrance, host.cancel.clone()), runtime);
 }
 
 /// Lets clients of Docker's API speak with the cluster in their own names.
@@ -115,13 +112,13 @@ pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
 
 /// Opens the ports that the command line names. They let clients in as soon as the node is in a cluster; those that are
 /// `swarmctl` go to `calls`.
-async fn open_ports(host: &Host, calls: mpsc::Sender<ClientConnection>) -> Result<Vec<Port>> {
+async fn open_ports(host: &Host, calls: mpsc::Sender<Accepted>) -> Result<Vec<Port>> {
     let mut ports = Vec::new();
     for port in &host.args.docker_api_tcp {
         let listener = TcpListener::bind(port.address).await;
         let listener = listener.with_context(|| format!("--docker-api-tcp {}", port.address))?;
         let (tls, session) = (host.api_tls.subscribe(), host.session.subscribe());
-        ports.push(Port::new(listener, port.access, tls, session, calls.clone()));
+        ports.push(Port::new(listener, port.access, tls, session, calls.clone(), &host.budgets));
     }
     Ok(ports)
 }

@@ -108,7 +108,7 @@ impl NodeEngine for EngineService {
             has_ended: false,
             gone: Box::pin(gone.clone().cancelled_owned()),
         };
-        tokio::spawn(answers.converse(join(reader, writer), user));
+        swarm_budget::spawn(answers.converse(join(reader, writer), user));
         let listening = gone.drop_guard();
         let answer = sent.map(move |message| {
             let _until_dropped = &listening;

@@ -10,6 +10,7 @@ use swarm_agent::Duties;
 use swarm_agent::guests::Guests;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{DiskRoom, GenericResource, resource};
+use swarm_budget::Budgets;
 use swarm_ca::ApiTls;
 use swarm_engine::{Engine, EngineConfig};
 use swarm_overlay_net::NodeNet;
@@ -67,6 +68,8 @@ pub struct Host {
     pub traces: Traces,
     /// The calls that this node was asked.
     pub tally: Tally,
+    /// The budgets of all callers, and the threads that serve them.
+    pub budgets: Budgets,
     /// Ends the daemon.
     pub cancel: CancellationToken,
     /// Keeps other daemons from the state folder as long as it is open.
@@ -75,7 +78,7 @@ pub struct Host {
 
 impl Host {
     /// Takes over the state folder and the containers in it. Fails if another daemon uses the folder.
-    pub async fn open(args: Args, cancel: CancellationToken) -> Result<Self> {
+    pub async fn open(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<Self> {
         let generic_resources =
             resource::advertised(&args.node_generic_resource).context("--node-generic-resource")?;
         let session = watch::Sender::default();
@@ -116,6 +119,7 @@ impl Host {
             api_tls: watch::Sender::new(None),
             traces: Traces::open(&args)?,
             tally: Tally::default(),
+            budgets,
             cancel,
             _lock: lock,
             args,

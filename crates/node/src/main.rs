@@ -33,6 +33,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use swarm_budget::{Budgets, Runtimes};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -88,6 +89,9 @@ fn run(args: Args) -> anyhow::Result<()> {
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()?;
+    // Declared last, so dropped first: their tasks use sockets that are registered with the main runtime.
+    let api_runtimes = Runtimes::start(THREAD_KEEP_ALIVE)?;
+    let budgets = Budgets::new(&api_runtimes, runtime.handle().clone());
     let cancel = CancellationToken::new();
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
@@ -101,7 +105,7 @@ fn run(args: Args) -> anyhow::Result<()> {
             tracing::info!("stopping on a signal");
             on_signal.cancel();
         });
-        daemon::run(args, cancel).await
+        daemon::run(args, budgets, cancel).await
     })
 }
 

@@ -54,7 +54,8 @@ impl Exporter {
             None => None,
         };
         let node = self.of_node(member.as_ref()).await?;
-        let counted = tokio::task::spawn_blocking(move || manager.map(|manager| manager.figures()));
+        let counted =
+            swarm_budget::spawn_blocking(move || manager.map(|manager| manager.figures()));
         let cluster = counted.await.context("count what the cluster has")?;
         Ok(page(&node, cluster.as_ref())?)
     }
@@ -84,6 +85,7 @@ impl Exporter {
             images,
             image_bytes,
             calls: host.tally.read(),
+            rejections: host.budgets.rejections().read(),
             networks,
         })
     }

@@ -1,8 +1,11 @@
-//! The node's listeners: mTLS for other nodes, a Unix socket for root on this host, and what clients ask from other machines.
+//! The node's gRPC listeners: the cluster port, the local Unix socket, and the port for remote clients. Each connection is served
+//! within the budget of its caller.
 
+pub mod callers;
 pub mod clients;
+pub mod cluster_port;
 pub mod connection;
-pub mod limit;
+mod grpc;
 pub mod peer;
 pub mod router;
 pub mod tally;
@@ -13,103 +16,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swarm_api::DockerSocket;
-use swarm_ca::{Connection, Credentials, LocalConnection};
+use swarm_budget::{Budgets, Tier};
+use swarm_ca::Caller;
 use swarm_engine::Engine;
-use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
+use tokio_util::task::TaskTracker;
 
-use crate::server::connection::{Admission, LimitedConnection, origin};
-use crate::server::limit::ConnectionLimit;
+use crate::server::grpc::Http2;
+use crate::server::peer::Peer;
 use crate::server::router::Router;
 
-/// Connections that wait to be served after their handshake.
-const ACCEPTED_QUEUE: usize = 64;
-/// Handshakes at the same time: more than a cluster's nodes that come back at once, few enough to bound a flood.
-const HANDSHAKES_MAX: usize = 512;
-/// Handshakes at the same time from one address, so that it cannot keep the others out.
-const HANDSHAKES_PER_ADDRESS: usize = 128;
-/// Time between two pings on a connection, so that streams to nodes that are cut off end within seconds.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// A connection ends if a ping is not answered within this time.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause after a failed accept: it would fail again at once, for example while no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Calls that still run this long after the daemon was told to stop are cut off.
-const DRAIN: Duration = Duration::from_secs(2);
-
-/// Serves `router` on the mTLS port until cancelled.
-pub async fn serve_tls(
-    listener: TcpListener,
-    credentials: Credentials,
-    router: Router,
-    cancel: CancellationToken,
-) -> io::Result<()> {
-    let (sender, receiver) = mpsc::channel::<io::Result<LimitedConnection>>(ACCEPTED_QUEUE);
-    let accepting = accept_tls(listener, credentials, sender, cancel.clone());
-    let serving = Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .serve_with_incoming_shutdown(
-            router,
-            ReceiverStream::new(receiver),
-            cancel.clone().cancelled_owned(),
-        );
-    let drained = async {
-        cancel.cancelled().await;
-        tokio::time::sleep(DRAIN).await;
-    };
-    tokio::select! {
-        ((), served) = async { tokio::join!(accepting, serving) } => {
-            served.map_err(io::Error::other)
-        }
-        () = drained => Ok(()),
-    }
-}
-
-async fn accept_tls(
-    listener: TcpListener,
-    credentials: Credentials,
-    sender: mpsc::Sender<io::Result<LimitedConnection>>,
-    cancel: CancellationToken,
-) {
-    let handshakes = ConnectionLimit::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS);
-    let admission = Admission::default();
-    loop {
-        let accepted = tokio::select! {
-            () = cancel.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let (tcp, remote) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "could not accept a connection from another node");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        let Some(permit) = handshakes.acquire(origin(remote.ip())) else { continue };
-        let (credentials, sender) = (credentials.clone(), sender.clone());
-        let admission = admission.clone();
-        tokio::spawn(async move {
-            let _ = tcp.set_nodelay(true);
-            let evicted = &permit.activity.evicted;
-            // A client whose handshake is cut off tries again.
-            let handshake = evicted.run_until_cancelled(Connection::accept(&credentials, tcp));
-            let Some(accepted) = handshake.await else { return };
-            match accepted {
-                Ok(connection) => match admission.admit(connection, remote) {
-                    // A closed channel means that the server has ended.
-                    Some(connection) => drop(sender.send(Ok(connection)).await),
-                    None => tracing::debug!(%remote, "refused a connection: too many are open"),
-                },
-                Err(error) => tracing::debug!(%remote, %error, "a TLS handshake failed"),
-            }
-        });
-    }
-}
 
 /// The path in `unix:///path`.
 pub fn socket_path(host: &str) -> Result<PathBuf, String> {
@@ -138,11 +57,12 @@ pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// The next connection of a process that may use the local socket. A container may if it may do everything by Docker's API.
-async fn accept_local(listener: &UnixListener, engine: &Engine) -> io::Result<UnixStream> {
+async fn accept_local(listener: &UnixListener, engine: &Engine) -> io::Result<(UnixStream, Peer)> {
     loop {
         let (stream, _) = listener.accept().await?;
-        match peer::of(engine, &stream).await.access {
-            DockerSocket::Full | DockerSocket::Default => return Ok(stream),
+        let peer = peer::of(engine, &stream).await;
+        match peer.access {
+            DockerSocket::Full | DockerSocket::Default => return Ok((stream, peer)),
             DockerSocket::ReadOnly | DockerSocket::Off => {}
         }
     }
@@ -153,27 +73,27 @@ pub async fn serve_local(
     listener: UnixListener,
     engine: Engine,
     router: Router,
+    budgets: Budgets,
     cancel: CancellationToken,
-) -> io::Result<()> {
-    let incoming = futures::stream::unfold((listener, engine), |(listener, engine)| async move {
-        let accepted = accept_local(&listener, &engine).await.map(LocalConnection);
-        if let Err(error) = &accepted {
-            tracing::warn!(%error, "could not accept a connection on the local socket");
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-        }
-        Some((accepted, (listener, engine)))
-    });
-    let serving = Server::builder().serve_with_incoming_shutdown(
-        router,
-        incoming,
-        cancel.clone().cancelled_owned(),
-    );
-    let drained = async {
-        cancel.cancelled().await;
-        tokio::time::sleep(DRAIN).await;
-    };
-    tokio::select! {
-        served = serving => served.map_err(io::Error::other),
-        () = drained => Ok(()),
+) {
+    let connections = TaskTracker::new();
+    while let Some(accepted) = cancel.run_until_cancelled(accept_local(&listener, &engine)).await {
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "could not accept a connection on the local socket");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let (account, router) = (budgets.account(peer.caller(Tier::Admin)), router.clone());
+        let http2 = Http2 { account: account.clone(), keepalive: None, cancel: cancel.clone() };
+        connections.spawn(http2.serve(stream, move |mut request| {
+            request.extensions_mut().insert(Caller::Local);
+            grpc::call(account.clone(), router.clone(), request)
+        }));
     }
+    drop(listener);
+    connections.close();
+    connections.wait().await;
 }

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{ApiClient, time};
+use swarm_budget::{Budgets, Tier, origin};
 use swarm_ca::{ApiTls, Caller, ClientInfo, signer};
 use swarm_client::Client;
 use swarm_ui::{Busy, Door, Line, Proof, Site, SiteConfig, User};
@@ -24,8 +25,6 @@ use tower::ServiceExt;
 use crate::docker::certificate::CertificateKeeper;
 use crate::host::Host;
 use crate::server::clients::Calls;
-use crate::server::connection::origin;
-use crate::server::limit::ConnectionLimit;
 use crate::server::router::Router;
 
 /// Open connections: each page that is looked at has one or two.
@@ -53,21 +52,30 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let local = Client::within(local);
     let calls = Mutex::new(Calls { router, session: host.session.subscribe() });
     let door = Clients { calls, session: host.session.subscribe() };
+    // The site spawns the tasks that render pages on the runtime that is current.
+    let entered = host.budgets.runtime(Tier::Browser.pool()).enter();
     let site = Site::new(SiteConfig {
         line: Line::new(Arc::new(move || local.clone())),
         hosts: Vec::new(),
         deploy: None,
         door: Some(Arc::new(door)),
     });
-    let serving = async { tokio::join!(keeper.run(), accept(listener, known, site)) };
+    drop(entered);
+    let accepting = accept(listener, known, site, host.budgets.clone());
+    let serving = async { tokio::join!(keeper.run(), accepting) };
     let cancel = host.cancel.clone();
     tokio::spawn(async move { cancel.run_until_cancelled(serving).await });
     Ok(())
 }
 
 /// Lets browsers in as soon as the managers have issued a certificate.
-async fn accept(listener: TcpListener, tls: watch::Receiver<Option<ApiTls>>, site: Site) {
-    let limit = ConnectionLimit::new(CONNECTIONS, PER_ADDRESS);
+async fn accept(
+    listener: TcpListener,
+    tls: watch::Receiver<Option<ApiTls>>,
+    site: Site,
+    budgets: Budgets,
+) {
+    let limit = budgets.connection_limit("visitor", CONNECTIONS, PER_ADDRESS);
     loop {
         let (tcp, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -81,17 +89,17 @@ async fn accept(listener: TcpListener, tls: watch::Receiver<Option<ApiTls>>, sit
         else {
             continue;
         };
-        let site = site.clone();
-        tokio::spawn(async move {
-            let greeting = timeout(HANDSHAKE, greet(&tls, tcp));
-            let greeted = permit.activity.evicted.run_until_cancelled(greeting).await;
-            if let Some(Ok(Ok(stream))) = greeted {
-                // Whoever is logged in keeps his place while he is answered, also one who only listens.
+        let (site, evicted) = (site.clone(), permit.activity.evicted.clone());
+        let account = budgets.account(swarm_budget::Caller::address(Tier::Visitor, from.ip()));
+        let connection = account.run(async move {
+            if let Ok(Ok(stream)) = timeout(HANDSHAKE, greet(&tls, tcp)).await {
+                // A connection is not evicted while a logged-in user has a request on it, including an event stream.
                 let busy = Busy(permit.activity.busy());
-                let conversation = site.converse(stream, Some(from), busy);
-                let _ = permit.activity.evicted.run_until_cancelled(conversation).await;
+                site.converse(stream, Some(from), busy).await;
             }
+            drop(permit);
         });
+        tokio::spawn(evicted.run_until_cancelled_owned(connection));
     }
 }
 

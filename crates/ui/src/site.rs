@@ -1,5 +1,6 @@
 //! The server: who is let in, and what each address answers.
 
+mod budget;
 pub mod deploy;
 pub mod door;
 mod guard;
@@ -45,6 +46,9 @@ use crate::{logs, panel};
 
 /// A browser that sends no request for so long opens another connection when it has one.
 const REQUEST_WITHIN: Duration = Duration::from_secs(300);
+
+/// Largest request head. Browsers also send the cookies of other servers on the same host.
+const MAX_HEADER_BYTES: usize = 32 << 10;
 
 /// Where a browser is.
 #[derive(Debug, Clone, Copy)]
@@ -108,6 +112,7 @@ impl Site {
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_WITHIN)
+            .max_buf_size(MAX_HEADER_BYTES)
             .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
             .with_upgrades();
         if let Err(error) = serving.await {
@@ -136,6 +141,7 @@ impl Site {
             .route("/login", get(log_in).post(prove))
             .route("/assets/{name}", get(asset))
             .fallback(missing)
+            .layer(middleware::from_fn(budget::enforce))
             .layer(middleware::from_fn_with_state(self.clone(), guard::guard))
             .with_state(self.clone())
     }

@@ -36,7 +36,11 @@ fuzz_target!(|body: &[u8]| {
     let _ = read().and_then(|body| container_spec::read("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();
     if let Ok(filters) = Filters::parse(text) {
-        let _ = (filters.until(), filters.of_objects(), filters.match_text("name", "shop_web"));
+        let _ = (
+            filters.until(),
+            filters.of_objects(),
+            filters.patterns("name").map(|names| names.matches("shop_web")),
+        );
         let _ = filters.prune_labels(None);
     }
     if let Ok(header) = HeaderValue::from_str(&URL_SAFE.encode(body)) {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use regex::Regex;
 use swarm_api::time::nanos_of;
 
 use super::Filters;
@@ -37,12 +36,6 @@ impl Filters {
     pub fn allow(&self, key: &str, passes: impl Fn(&str) -> bool) -> bool {
         let values = self.of(key);
         values.is_empty() || values.iter().any(|value| passes(value))
-    }
-
-    /// The same for values that are regular expressions, which need not cover the whole text.
-    pub fn match_text(&self, key: &str, text: &str) -> bool {
-        let matches = |pattern: &str| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text));
-        self.allow(key, |value| value == text || matches(value))
     }
 
     /// Whether all labels that `key` asks for are there, as `NAME` or `NAME=VALUE`.
@@ -87,15 +80,6 @@ mod tests {
 
     fn filters(json: &str) -> Filters {
         Query::of(&[("filters", json)]).filters(&["label", "label!", "name", "until"]).unwrap()
-    }
-
-    #[test]
-    fn names_may_be_patterns() {
-        assert!(filters(r#"{"name":["^we.$","x"]}"#).match_text("name", "web"));
-        assert!(!filters(r#"{"name":["^we$"]}"#).match_text("name", "web"));
-        // No pattern, but a name.
-        assert!(filters(r#"{"name":["a(b"]}"#).match_text("name", "a(b"));
-        assert!(filters("").match_text("name", "anything"));
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod size;
 mod usage;
 mod wait;
 
+use std::cell::LazyCell;
 use std::time::SystemTime;
 
 use axum::body::Bytes;
@@ -33,7 +34,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list;
 use crate::logs::{Form, Wanted};
-use crate::query::{Filters, Query, TRUTH, is_true};
+use crate::query::{Filters, Patterns, Query, TRUTH, is_true};
 use crate::routes::events::untagged;
 use crate::version::Version;
 
@@ -144,15 +145,16 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
         || ["status", "exited", "before", "since"].iter().any(|key| !filters.of(key).is_empty());
     let mut containers = api.engine().list();
     let times = Times::of(&api, &filters)?;
-    let published = PortFilter::read("publish", filters.of("publish"))?;
-    let exposed = PortFilter::read("expose", filters.of("expose"))?;
+    let published = PortFilter::read("publish", filters.limited("publish")?)?;
+    let exposed = PortFilter::read("expose", filters.limited("expose")?)?;
     let any_port = published.is_empty() && exposed.is_empty();
     let attached = Attached::of(&api, &containers).await;
+    let names = filters.patterns("name")?;
     containers.reverse();
     containers.retain(|container| {
         (with_ended || IN_USE.contains(&attached.state(container)))
             && times.pass(container)
-            && passes(container, &filters, &attached)
+            && passes(container, &filters, &names, &attached)
             && (any_port || attached.has_port(container, &published, &exposed))
     });
     containers.truncate(limit.unwrap_or(usize::MAX));
@@ -190,7 +192,12 @@ impl Times {
 }
 
 /// Names and ids match by any part of them, as with Docker.
-fn passes(container: &ContainerState, filters: &Filters, attached: &Attached) -> bool {
+fn passes(
+    container: &ContainerState,
+    filters: &Filters,
+    names: &Patterns<'_>,
+    attached: &Attached,
+) -> bool {
     let any = |key: &str, test: &dyn Fn(&str) -> bool| {
         let wanted = filters.of(key);
         wanted.is_empty() || wanted.iter().any(|value| test(value))
@@ -210,12 +217,13 @@ fn passes(container: &ContainerState, filters: &Filters, attached: &Attached) ->
         [image.as_str(), tagged, untagged(image)].contains(&name)
             || name.len() >= 12 && id.starts_with(name.trim_start_matches("sha256:"))
     };
-    let mounts = |wanted: &str| shown::mounts(container).iter().any(|mount| mount.is(wanted));
+    let mounts = LazyCell::new(|| shown::mounts(container));
+    let networks = LazyCell::new(|| attached.network_names(container));
     filters.of("label").iter().all(label)
         && any("id", &|id| container.id.starts_with(id))
         // Docker's names begin with a slash, which a pattern may have or not.
-        && (filters.match_text("name", &container.name)
-            || filters.match_text("name", &format!("/{}", container.name)))
+        && (names.matches(&container.name)
+            || names.matches(&format!("/{}", container.name)))
         && any("status", &|status| status == attached.state(container))
         && any("exited", &|wanted| code.as_deref() == Some(wanted))
         && any("health", &|health| health == shown::health(container.health))
@@ -223,8 +231,8 @@ fn passes(container: &ContainerState, filters: &Filters, attached: &Attached) ->
         && any("is-task", &|wanted| is_true(wanted) == attached::is_task(container))
         // The only one that Linux has.
         && any("isolation", &|wanted| wanted.eq_ignore_ascii_case("default"))
-        && any("network", &|network| attached.is_in(container, network))
-        && any("volume", &mounts)
+        && any("network", &|network| networks.iter().any(|name| name == network))
+        && any("volume", &|wanted| mounts.iter().any(|mount| mount.is(wanted)))
 }
 
 async fn inspect(

@@ -5,6 +5,8 @@ mod connect;
 mod own;
 mod spec;
 
+use std::collections::HashSet;
+
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -67,25 +69,30 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let own = own::all(&api).into_iter();
     networks
         .extend(own.filter(|n| filters.allow("dangling", |value| is_true(value) == dangles(n))));
-    Ok(Json(networks.iter().filter(|network| passes(network, &filters)).map(shown).collect()))
+    let passes = matcher(&filters)?;
+    Ok(Json(networks.iter().filter(|network| passes(network)).map(shown).collect()))
 }
 
 fn is_built_in(network: &Network) -> bool {
     is_node_network(network.name())
 }
 
-fn passes(network: &Network, filters: &Filters) -> bool {
-    let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
-    filters.match_text("id", &network.id)
-        && filters.match_text("name", network.name())
-        && filters.allow("driver", |wanted| wanted == driver)
-        && filters.allow("scope", |scope| scope == network.scope())
-        && filters.allow("type", |kind| (kind == "builtin") == is_built_in(network))
-        && filters.have_labels("label", network.labels())
+/// Compiles the filters into a predicate.
+fn matcher(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
+    let (ids, names) = (filters.patterns("id")?, filters.patterns("name")?);
+    Ok(move |network: &Network| {
+        let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
+        ids.matches(&network.id)
+            && names.matches(network.name())
+            && filters.allow("driver", |wanted| wanted == driver)
+            && filters.allow("scope", |scope| scope == network.scope())
+            && filters.allow("type", |kind| (kind == "builtin") == is_built_in(network))
+            && filters.have_labels("label", network.labels())
+    })
 }
 
 /// Ids of the networks that services or connected tasks are in.
-async fn used(api: &Api) -> Result<Vec<String>> {
+async fn used(api: &Api) -> Result<HashSet<String>> {
     let services = ask!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = ask!(api, list_tasks, ListTasksRequest::default())?.tasks;
     let wanted = services.iter().flat_map(|s| s.networks()).map(|network| network.target.clone());
@@ -307,9 +314,9 @@ mod tests {
             (r#"{"scope":["swarm"],"driver":["overlay"],"label":["tier=db"]}"#, true),
             (r#"{"scope":["local"]}"#, false),
         ] {
-            assert_eq!(passes(&net, &filters(filter)), shown, "{filter}");
+            assert_eq!(matcher(&filters(filter)).unwrap()(&net), shown, "{filter}");
         }
-        assert!(passes(&network("ingress", true), &filters(r#"{"type":["custom"]}"#)));
+        assert!(matcher(&filters(r#"{"type":["custom"]}"#)).unwrap()(&network("ingress", true)));
     }
 
     #[test]

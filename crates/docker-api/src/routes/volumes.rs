@@ -33,11 +33,12 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["dangling", "driver", "label", "name"])?;
     filters.check(&[("dangling", TRUTH)])?;
     let mut volumes = all(&api).await?;
+    let names = filters.patterns("name")?;
     volumes.retain(|volume| {
-        let dangles = api.engine().volumes().users(&volume.name).is_empty();
-        filters.allow("dangling", |value| is_true(value) == dangles)
+        let dangles = || api.engine().volumes().users(&volume.name).is_empty();
+        filters.allow("dangling", |value| is_true(value) == dangles())
             && filters.allow("driver", |driver| driver == volume.driver)
-            && filters.match_text("name", &volume.name)
+            && names.matches(&volume.name)
             && filters.have_labels("label", Some(&volume.labels))
     });
     let volumes: Vec<Value> = volumes.iter().map(shown).collect();

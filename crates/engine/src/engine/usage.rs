@@ -69,8 +69,13 @@ impl Engine {
     /// The disk space of the files that the container has changed, in bytes. Volumes do not count.
     pub async fn written(&self, id: &str) -> Result<u64, EngineError> {
         let upper = self.entry(id)?.record().plan.dir.join("upper");
-        let _turn = turn().await;
-        blocking(move || size_of(&upper).map_err(EngineError::io("measure a container"))).await
+        let turn = turn().await;
+        blocking(move || {
+            // The walk continues if the client disconnects, so it must own the permit.
+            let _turn = turn;
+            size_of(&upper).map_err(EngineError::io("measure a container"))
+        })
+        .await
     }
 
     /// The host's ids of a container's processes.

@@ -21,8 +21,9 @@ pub async fn list(
     context: &ControlContext,
     request: ListConfigsRequest,
 ) -> Result<ListConfigsResponse, ApiError> {
+    let wanted = filter::Filter::new(request.filters.as_ref())?;
     let view = context.view().await?;
-    let shown = |s: &&Config| filter::passes(request.filters.as_ref(), *s, &[s.name()]);
+    let shown = |s: &&Config| wanted.passes(*s, &[s.name()]);
     let configs = view.all::<Config>().filter(shown).cloned().collect();
     Ok(ListConfigsResponse { configs })
 }

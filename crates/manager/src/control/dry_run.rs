@@ -1,12 +1,13 @@
 //! Questions about placement: why a task is where it is, and what would become of tasks if something changed. The change is made
 //! in a copy of the cluster, and the passes of `reconcile` run there. The cluster itself stays as it is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{View, quorum};
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use super::context::ControlContext;
 use super::redact;
@@ -59,7 +60,7 @@ pub async fn explain(
 /// Why the last task failed that one of these replaces. Empty if all of these have run.
 fn last_failure(view: &View, service_id: &str, tasks: &[Task]) -> String {
     let waits = |task: &&Task| task.crashes > 0 && task.state() < TaskState::Running;
-    let places: Vec<String> = tasks.iter().filter(waits).map(Task::slot_name).collect();
+    let places: BTreeSet<String> = tasks.iter().filter(waits).map(Task::slot_name).collect();
     let failed = view.tasks_of_service(service_id).filter(|task| {
         let is_failed = matches!(task.state(), TaskState::Failed | TaskState::Rejected);
         is_failed && places.contains(&task.slot_name())
@@ -86,11 +87,15 @@ pub async fn simulate(
         return Ok(without_majority(&before, id));
     }
     // It fails only if it were closed, which nobody does.
-    let _permit = SIMULATIONS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
+    let permit = SIMULATIONS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
     let (store, now) = (simulated.store.clone(), context.clock.now_nanos());
     // It takes seconds in a large cluster, and would keep the runtime from other calls.
-    let at_rest = tokio::task::spawn_blocking(move || {
-        futures::executor::block_on(reconcile::simulate(&store, now))
+    let cancel = CancellationToken::new();
+    // This future is dropped when the client disconnects; the blocking thread is not.
+    let _cancel_on_drop = cancel.clone().drop_guard();
+    let at_rest = swarm_budget::spawn_blocking(move || {
+        let _permit = permit;
+        futures::executor::block_on(reconcile::simulate(&store, now, &cancel))
     });
     let at_rest =
         at_rest.await.map_err(|e| ApiError::Internal(format!("the simulation ended: {e}")))?;

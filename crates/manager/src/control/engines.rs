@@ -13,6 +13,7 @@ use swarm_api::*;
 use swarm_ca::{Caller, Credentials};
 use swarm_raft_store::{Store, View};
 use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -30,6 +31,9 @@ const LISTED: usize = 10;
 /// Fewest characters of a container's id that name it among those of all nodes: as many as lists show. Fewer might mean another
 /// one, or be a name.
 const ID_MIN: usize = 12;
+
+/// Memory charged to the caller for each connection to a node, in bytes: TLS, HTTP/2 and relay buffers.
+const CONNECTION_BYTES: usize = 120 << 10;
 
 /// Serves [`Engines`](engines_server::Engines) on every manager.
 pub struct EnginesService {
@@ -49,6 +53,8 @@ impl engines_server::Engines for EnginesService {
         let caller = request.extensions().get::<Caller>().cloned();
         let client = calling_client(&self.store.view(), &request)?;
         let from = request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
+        let account = swarm_budget::current();
+        let reservation = swarm_budget::reserve(CONNECTION_BYTES)?;
         let mut sent = request.into_inner();
         let first = sent.message().await?.unwrap_or_default();
         let _ = timeout(FRESH, self.managers.read_barrier()).await;
@@ -76,11 +82,17 @@ impl engines_server::Engines for EnginesService {
         if let Some(client) = client {
             OnBehalf { client_id: client.id, from }.name(&mut sent)?;
         }
+        if let Some(account) = account {
+            let mut headers = std::mem::take(sent.metadata_mut()).into_headers();
+            account.caller().write_header(&mut headers);
+            *sent.metadata_mut() = MetadataMap::from_headers(headers);
+        }
         let answer = NodeEngineClient::new(channel)
             .connect_engine(sent)
             .await
             .map_err(|status| told(status, |why| format!("node {host} does not answer: {why}")))?;
         let received = answer.into_inner().map(move |received| {
+            let _held = &reservation;
             received.map_err(|status| {
                 told(status, |why| format!("the connection to node {host} was lost: {why}"))
             })

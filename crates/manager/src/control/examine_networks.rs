@@ -1,5 +1,6 @@
 //! Asks nodes to test their networks, and collects what they find.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -57,6 +58,9 @@ fn wanted(view: &View, names: &[String]) -> Result<Vec<(String, Node)>, ApiError
     if names.is_empty() {
         networks.extend(view.all::<Network>());
     }
+    // Each repetition of a name would probe all of its nodes again.
+    let mut seen = BTreeSet::new();
+    networks.retain(|network| seen.insert(network.id.clone()));
     let mut wanted = Vec::new();
     for network in networks {
         let has = |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);

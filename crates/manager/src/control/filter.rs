@@ -1,31 +1,91 @@
-//! Which objects a list shows.
+//! List filters. A filter is compiled once per request, so matching an object costs a binary search rather than a scan of all
+//! values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::Filters;
 use swarm_api::object::Stored;
 
-/// Whether `object` passes: every key given must match; several ids or names are alternatives, labels must all match.
-/// `names` are what the object is called.
-pub fn passes<T: Stored>(filters: Option<&Filters>, object: &T, names: &[&str]) -> bool {
-    passes_with(filters, object.id(), names, object.labels())
+use crate::error::ApiError;
+
+/// Most values in one list of a request.
+pub const MAX_VALUES: usize = 4096;
+
+/// Rejects a request with more than `max` entries in the list `what`.
+pub fn check_count(what: &str, count: usize, max: usize) -> Result<(), ApiError> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(ApiError::Invalid(format!("the request has {count} {what}, at most {max} are allowed")))
 }
 
-/// The same of something with this id and these labels.
-pub fn passes_with(
-    filters: Option<&Filters>,
-    id: &str,
-    names: &[&str],
-    labels: Option<&BTreeMap<String, String>>,
-) -> bool {
-    let Some(filters) = filters else { return true };
-    let any = |wanted: &[String], test: &dyn Fn(&str) -> bool| {
-        wanted.is_empty() || wanted.iter().any(|w| test(w))
-    };
-    any(&filters.ids, &|start| id.starts_with(start))
-        && any(&filters.names, &|name| names.contains(&name))
-        && any(&filters.name_prefixes, &|prefix| names.iter().any(|n| n.starts_with(prefix)))
-        && filters.labels.iter().all(|(key, value)| has_label(labels, key, value))
+/// A compiled filter. Every key must match; several ids or names are alternatives, and all labels must match.
+#[derive(Default)]
+pub struct Filter<'a> {
+    ids: Prefixes<'a>,
+    names: BTreeSet<&'a str>,
+    name_prefixes: Prefixes<'a>,
+    labels: Vec<(&'a String, &'a String)>,
+}
+
+impl<'a> Filter<'a> {
+    /// Compiles `filters`. Fails if they have more than [`MAX_VALUES`] values.
+    pub fn new(filters: Option<&'a Filters>) -> Result<Self, ApiError> {
+        let Some(Filters { ids, names, name_prefixes, labels }) = filters else {
+            return Ok(Self::default());
+        };
+        let count = ids.len() + names.len() + name_prefixes.len() + labels.len();
+        check_count("filter values", count, MAX_VALUES)?;
+        Ok(Self {
+            ids: Prefixes::new(ids),
+            names: names.iter().map(String::as_str).collect(),
+            name_prefixes: Prefixes::new(name_prefixes),
+            labels: labels.iter().collect(),
+        })
+    }
+
+    /// Returns whether every object passes.
+    pub fn is_empty(&self) -> bool {
+        let has_no_prefix = self.ids.0.is_empty() && self.name_prefixes.0.is_empty();
+        has_no_prefix && self.names.is_empty() && self.labels.is_empty()
+    }
+
+    /// Returns whether `object`, which has these names, passes.
+    pub fn passes<T: Stored>(&self, object: &T, names: &[&str]) -> bool {
+        self.passes_with(object.id(), names, object.labels())
+    }
+
+    /// Returns whether an object with this id, these names and these labels passes.
+    pub fn passes_with(
+        &self,
+        id: &str,
+        names: &[&str],
+        labels: Option<&BTreeMap<String, String>>,
+    ) -> bool {
+        self.ids.allows(id)
+            && (self.names.is_empty() || names.iter().any(|name| self.names.contains(name)))
+            && names.iter().any(|name| self.name_prefixes.allows(name))
+            && self.labels.iter().all(|(key, value)| has_label(labels, key, value))
+    }
+}
+
+/// Sorted prefixes, none of which starts with another. Only the last one that sorts before a text can then match it.
+#[derive(Default)]
+struct Prefixes<'a>(Vec<&'a str>);
+
+impl<'a> Prefixes<'a> {
+    fn new(values: &'a [String]) -> Self {
+        let mut sorted: Vec<&str> = values.iter().map(String::as_str).collect();
+        sorted.sort_unstable();
+        sorted.dedup_by(|later, earlier| later.starts_with(*earlier));
+        Self(sorted)
+    }
+
+    /// Returns whether there are no prefixes, or `text` starts with one.
+    fn allows(&self, text: &str) -> bool {
+        let before = &self.0[..self.0.partition_point(|prefix| *prefix <= text)];
+        self.0.is_empty() || before.last().is_some_and(|prefix| text.starts_with(prefix))
+    }
 }
 
 /// An empty value asks only whether the key exists.
@@ -48,7 +108,25 @@ mod tests {
     }
 
     fn shown(filters: Filters) -> bool {
-        passes(Some(&filters), &secret(), &["password"])
+        Filter::new(Some(&filters)).unwrap().passes(&secret(), &["password"])
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_prefix_search_agrees_with_a_scan(
+            prefixes in proptest::collection::vec("[ab]{0,3}", 1..6),
+            text in "[ab]{0,4}",
+        ) {
+            let expected = prefixes.iter().any(|prefix| text.starts_with(prefix));
+            proptest::prop_assert_eq!(Prefixes::new(&prefixes).allows(&text), expected);
+        }
+    }
+
+    #[test]
+    fn too_many_values_are_rejected() {
+        let filters = Filters { ids: vec![String::new(); MAX_VALUES + 1], ..Filters::default() };
+        let error = Filter::new(Some(&filters)).err().unwrap().to_string();
+        assert_eq!(error, "the request has 4097 filter values, at most 4096 are allowed");
     }
 
     #[test]

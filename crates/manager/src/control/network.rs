@@ -3,6 +3,8 @@
 mod ipam;
 mod local;
 
+use std::collections::BTreeSet;
+
 use swarm_api::level::PENDING_DELETE;
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -89,9 +91,9 @@ pub async fn usage(
         "" => None,
         service => Some(view.resolve::<Service>(service)?),
     };
-    let mut wanted = Vec::new();
+    let mut wanted = BTreeSet::new();
     for network in &request.networks {
-        wanted.push(view.resolve::<Network>(network)?.id.clone());
+        wanted.insert(view.resolve::<Network>(network)?.id.clone());
     }
     let mut usage = reconcile::usage(&view, service.map(|s| (s, request.replicas)));
     usage.networks.retain(|n| wanted.is_empty() || wanted.contains(&n.network_id));
@@ -102,8 +104,9 @@ pub async fn list(
     context: &ControlContext,
     request: ListNetworksRequest,
 ) -> Result<ListNetworksResponse, ApiError> {
+    let wanted = filter::Filter::new(request.filters.as_ref())?;
     let view = context.view().await?;
-    let shown = |n: &&Network| filter::passes(request.filters.as_ref(), *n, &[n.name()]);
+    let shown = |n: &&Network| wanted.passes(*n, &[n.name()]);
     Ok(ListNetworksResponse { networks: view.all::<Network>().filter(shown).cloned().collect() })
 }
 

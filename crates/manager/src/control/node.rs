@@ -1,5 +1,6 @@
 //! Nodes: their labels, availability and wanted role, and their removal. The role itself follows in `membership`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use prost::Message;
@@ -24,12 +25,13 @@ pub async fn list(
     context: &ControlContext,
     request: ListNodesRequest,
 ) -> Result<ListNodesResponse, ApiError> {
+    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let roles: BTreeSet<i32> = request.roles.iter().copied().collect();
     let view = context.view().await?;
     let statuses = context.manager_statuses();
     let shown = |node: &&Node| {
         let names = [node.hostname(), node.name()];
-        filter::passes(request.filters.as_ref(), *node, &names)
-            && (request.roles.is_empty() || request.roles.contains(&node.role))
+        wanted.passes(*node, &names) && (roles.is_empty() || roles.contains(&node.role))
     };
     let nodes = view.all::<Node>().filter(shown).cloned();
     let nodes = nodes.map(|node| with_status(node, &statuses)).collect();

@@ -21,8 +21,9 @@ pub async fn list(
     context: &ControlContext,
     request: ListSecretsRequest,
 ) -> Result<ListSecretsResponse, ApiError> {
+    let wanted = filter::Filter::new(request.filters.as_ref())?;
     let view = context.view().await?;
-    let shown = |s: &&Secret| filter::passes(request.filters.as_ref(), *s, &[s.name()]);
+    let shown = |s: &&Secret| wanted.passes(*s, &[s.name()]);
     let secrets = view.all::<Secret>().filter(shown).cloned().map(redact::secret).collect();
     Ok(ListSecretsResponse { secrets })
 }

@@ -115,10 +115,12 @@ pub async fn list(
     context: &ControlContext,
     request: ListServicesRequest,
 ) -> Result<ListServicesResponse, ApiError> {
+    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let modes: BTreeSet<&str> = request.modes.iter().map(String::as_str).collect();
     let view = context.view().await?;
     let shown = |service: &&Service| {
-        filter::passes(request.filters.as_ref(), *service, &[service.name()])
-            && (request.modes.is_empty() || request.modes.iter().any(|m| m == service.mode_name()))
+        wanted.passes(*service, &[service.name()])
+            && (modes.is_empty() || modes.contains(service.mode_name()))
     };
     let told = |service: &&Service| match (request.only_versions, request.without_history) {
         (true, _) => Service { id: service.id.clone(), meta: service.meta, ..Service::default() },

@@ -17,16 +17,17 @@ pub async fn list(
     context: &ControlContext,
     request: ListTasksRequest,
 ) -> Result<ListTasksResponse, ApiError> {
+    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let states: BTreeSet<i32> = request.desired_states.iter().copied().collect();
     let view = context.view().await?;
     let services: BTreeSet<String> =
         resolved::<Service>(&view, &request.service_ids)?.into_iter().collect();
     let nodes: BTreeSet<String> = resolved::<Node>(&view, &request.node_ids)?.into_iter().collect();
     let shown = |task: &&Task| {
-        let states = &request.desired_states;
         (nodes.is_empty() || nodes.contains(&task.node_id))
             && (states.is_empty() || states.contains(&task.desired_state))
             && (!request.up_to_date || is_up_to_date(&view, task))
-            && passes(request.filters.as_ref(), task)
+            && passes(&wanted, task)
     };
     // Clients ask for those of a service or of a node several times a second: they must not pay for the others.
     let candidates: Box<dyn Iterator<Item = &Task>> = if !services.is_empty() {
@@ -40,14 +41,14 @@ pub async fn list(
 }
 
 /// A task has the labels of its service.
-fn passes(filters: Option<&Filters>, task: &Task) -> bool {
-    if filters.is_none_or(|filters| *filters == Filters::default()) {
+fn passes(wanted: &filter::Filter<'_>, task: &Task) -> bool {
+    if wanted.is_empty() {
         return true;
     }
     let names = [task.slot_name(), task.full_name()];
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let labels = task.service_annotations.as_ref().map(|annotations| &annotations.labels);
-    filter::passes_with(filters, &task.id, &names, labels)
+    wanted.passes_with(&task.id, &names, labels)
 }
 
 pub async fn get(
@@ -65,6 +66,7 @@ pub async fn get(
 
 /// Resolves names to ids. A full id is accepted even if its object was removed, because tasks of it may still exist.
 fn resolved<T: Stored>(view: &View, references: &[String]) -> Result<Vec<String>, ApiError> {
+    filter::check_count(&format!("{} references", T::NOUN), references.len(), filter::MAX_VALUES)?;
     let one = |reference: &String| match view.resolve::<T>(reference) {
         Ok(found) => Ok(found.id().to_owned()),
         Err(_) if reference.len() == id::ID_LEN => Ok(reference.clone()),

@@ -4,16 +4,21 @@
 
 use std::pin::Pin;
 
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use swarm_api::*;
 use swarm_raft_store::{Action, Change, Lagged, Selector, Store, Subscription};
 use tonic::{Request, Response, Status};
 
-use crate::control::redact;
+use crate::control::{filter, redact};
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
 use crate::raft::managers::Managers;
 use crate::raft::replica_read::ReplicaRead;
+
+/// Most selectors of one watch. Following a stack takes two for each service.
+const MAX_SELECTORS: usize = 8192;
+/// Memory charged to the caller for each selector, in bytes. A decoded selector is much larger than an encoded one.
+const SELECTOR_BYTES: usize = 256;
 
 /// The watch service.
 pub struct WatchService {
@@ -35,11 +40,16 @@ impl watch_server::Watch for WatchService {
     type WatchStream = Messages;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Messages>, Status> {
+        let selectors = request.get_ref().selectors.len();
+        filter::check_count("selectors", selectors, MAX_SELECTORS)?;
+        let reservation = swarm_budget::reserve(selectors * SELECTOR_BYTES)?;
         if request.extensions().get::<ReplicaRead>().is_none() {
             self.managers.read_barrier().await.map_err(ApiError::Store)?;
         }
         let client = calling_client(&self.store.view(), &request)?;
-        let messages = watch(&self.store, request.into_inner(), client);
+        let messages = watch(&self.store, request.into_inner(), client).inspect(move |_| {
+            let _held = &reservation;
+        });
         Ok(Response::new(Box::pin(messages)))
     }
 }
@@ -125,7 +135,6 @@ fn event(change: &Change, with_previous: bool, client: Option<&ApiClient>) -> Op
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
     use swarm_api::object::Stored;
     use swarm_raft_store::StoreError;
 

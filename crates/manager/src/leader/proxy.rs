@@ -27,7 +27,7 @@ use crate::identity::authorize::{Audience, Authorizer};
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::discovery::root_cause;
 use crate::raft::not_ready::NotReadyReason;
-use crate::raft::peers::Peers;
+use crate::raft::peers::{Lane, Peers};
 use crate::raft::replica_read::{Read, ReplicaReads};
 use ended::until;
 
@@ -161,7 +161,14 @@ async fn pass_on(
         );
         Status::from(ApiError::NoLeader(why))
     };
-    let mut channel = peers.channel(leader).map_err(|e| unreachable(&e))?;
+    let account = swarm_budget::current();
+    let caller = account.as_ref().map(swarm_budget::Account::caller);
+    let lane = Lane::of(caller, request.uri().path());
+    let mut channel = peers.lane(leader, lane).map_err(|e| unreachable(&e))?;
+    request.headers_mut().remove(swarm_budget::CALLER_HEADER);
+    if let Some(caller) = caller {
+        caller.write_header(request.headers_mut());
+    }
     name_caller(&mut request)?;
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| unreachable(&e))?;
     channel.call(request).await.map_err(|error| {

@@ -14,14 +14,14 @@ use swarm_raft_store::{ResolveError, Store, View};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::listener::Listeners;
 use super::subscription::Subscription;
 use crate::error::ApiError;
 
-/// Batches between a node and its reader: enough to keep both busy, little to lose.
-const BATCHES: usize = 64;
+/// Batches queued between a node and its reader. Each has up to 1 MiB and stays in memory while the reader stalls.
+const BATCHES: usize = 4;
 /// Gaps that a node tells at once, and bytes of each: they are warnings on the reader's terminal.
 const GAPS_MAX: usize = 16;
 const GAP_BYTES: usize = 300;
@@ -82,7 +82,9 @@ impl Broker {
         self.shared.state().readers.insert(id.clone(), reader);
         let driver = Driver { shared: Arc::clone(&self.shared), id, sink, wake, commits, follow };
         let cancel = self.cancel.clone();
-        self.tasks.spawn(async move { cancel.run_until_cancelled_owned(driver.run()).await });
+        // The work after each commit is charged to the reader. The end of the term does not wait for a throttled one.
+        let driving = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
+        self.tasks.spawn(cancel.run_until_cancelled_owned(driving));
         Ok(messages)
     }
 
@@ -159,6 +161,12 @@ fn resolved(view: &View, selector: &LogSelector) -> Result<LogSelector, ApiError
     for reference in &selector.task_ids {
         let task = view.resolve::<Task>(reference).map_err(|e| missing(e, reference))?;
         ids.task_ids.push(task.id.clone());
+    }
+    // The subscription scans the tasks of each entry after every commit.
+    for list in [&mut ids.service_ids, &mut ids.task_ids] {
+        list.sort_unstable();
+        list.dedup();
+        list.shrink_to_fit();
     }
     if ids.service_ids.is_empty() && ids.task_ids.is_empty() {
         Err(ApiError::Invalid("name a service or a task whose logs to read".into()))

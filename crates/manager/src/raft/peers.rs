@@ -6,18 +6,60 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use swarm_budget::{Caller, Pool, Tier};
 use swarm_ca::{CaError, Credentials};
 use swarm_raft_store::Member;
 use tonic::transport::Channel;
 
 use crate::raft::address_book::AddressBook;
 
+/// Most cached channels. Above it, those of users are dropped; each closes when its last request ends.
+const MAX_CHANNELS: usize = 256;
+
+/// Selects one of the connections to a peer. Streams on one connection share its flow control window, so a caller who does not
+/// read its responses would stall everyone else on it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Lane {
+    /// This manager's own requests.
+    Own,
+    /// Forwarded sessions and heartbeats of nodes.
+    Sessions,
+    /// Other forwarded requests of nodes.
+    Nodes,
+    /// Forwarded requests of peers without a certificate. Their responses are small.
+    Anonymous,
+    /// Forwarded requests of one user.
+    User(Caller),
+}
+
+impl Lane {
+    /// Returns the lane for a request of `caller` to `path`.
+    pub fn of(caller: Option<&Caller>, path: &str) -> Self {
+        match caller {
+            _ if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) => {
+                Self::Sessions
+            }
+            None => Self::Own,
+            Some(caller) if is_node(caller) => Self::Nodes,
+            Some(caller) if caller.tier == Tier::Anonymous => Self::Anonymous,
+            Some(caller) => Self::User(caller.clone()),
+        }
+    }
+}
+
+fn is_node(caller: &Caller) -> bool {
+    caller.tier.pool() == Pool::Cluster
+}
+
+/// Addresses and channels by node id and lane.
+type Channels = HashMap<(String, Lane), (String, Channel)>;
+
 /// Channels by node id. Cheap to clone; clones share the channels.
 #[derive(Clone)]
 pub struct Peers {
     credentials: Credentials,
     book: AddressBook,
-    channels: Arc<Mutex<HashMap<String, (String, Channel)>>>,
+    channels: Arc<Mutex<Channels>>,
 }
 
 impl Peers {
@@ -33,19 +75,37 @@ impl Peers {
 
     /// The channel to `member`; the far end must prove that it is this node. A member that moved gets a new channel.
     pub fn channel(&self, member: &Member) -> Result<Channel, CaError> {
-        let addr = self.address(member);
-        if let Some(channel) = self.known(&member.node_id, &addr) {
-            return Ok(channel);
-        }
-        let channel = self.credentials.peer_channel(&addr, &member.node_id)?;
-        let mut channels = self.channels.lock();
-        channels.insert(member.node_id.clone(), (addr, channel.clone()));
-        Ok(channel)
+        self.lane(member, Lane::Own)
     }
 
-    fn known(&self, node_id: &str, addr: &str) -> Option<Channel> {
-        let channels = self.channels.lock();
-        let (at, channel) = channels.get(node_id)?;
-        (at == addr).then(|| channel.clone())
+    /// Like [`Self::channel`], on the connection of `lane`.
+    pub fn lane(&self, member: &Member, lane: Lane) -> Result<Channel, CaError> {
+        let (addr, key) = (self.address(member), (member.node_id.clone(), lane));
+        let mut channels = self.channels.lock();
+        if let Some((_, channel)) = channels.get(&key).filter(|(at, _)| *at == addr) {
+            return Ok(channel.clone());
+        }
+        if channels.len() >= MAX_CHANNELS {
+            channels.retain(|(_, lane), _| !matches!(lane, Lane::User(_)));
+        }
+        let channel = self.credentials.peer_channel(&addr, &member.node_id)?;
+        channels.insert(key, (addr, channel.clone()));
+        Ok(channel)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_share_no_connection_with_heartbeats_or_each_other() {
+        let heartbeat = "/swarm.v1.Dispatcher/Heartbeat";
+        let lane = |tier, name: &str, path| Lane::of(Some(&Caller::new(tier, name)), path);
+        assert_eq!(lane(Tier::Worker, "w1", heartbeat), Lane::Sessions);
+        assert_eq!(lane(Tier::Worker, "w1", "/swarm.v1.LogBroker/PublishLogs"), Lane::Nodes);
+        assert_eq!(lane(Tier::Anonymous, "a", heartbeat), Lane::Anonymous);
+        assert_ne!(lane(Tier::ReadOnly, "v", heartbeat), Lane::Sessions);
+        assert_ne!(lane(Tier::ReadOnly, "v", "/x"), lane(Tier::ReadOnly, "w", "/x"));
     }
 }

@@ -15,6 +15,7 @@ use swarm_api::replica_read::{HEADER, VERSION};
 use swarm_raft_store::{Member, Store};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::raft::managers;
 use crate::raft::peers::Peers;
@@ -71,7 +72,12 @@ impl ReplicaReads {
     pub async fn admit(&self, read: Read, leader: &Member) -> Option<ReplicaRead> {
         timeout(CATCH_UP, self.catch_up()).await.ok()?;
         let statuses = match read {
-            Read::Nodes => self.statuses(leader).await?,
+            Read::Nodes => {
+                // In a task of its own: a throttled caller must not hold the lock that other callers wait for.
+                let (reads, leader) = (self.clone(), leader.clone());
+                let statuses = tokio::spawn(async move { reads.statuses(&leader).await });
+                AbortOnDropHandle::new(statuses).await.ok()??
+            }
             Read::Others => Arc::default(),
         };
         Some(ReplicaRead { statuses })

@@ -9,6 +9,7 @@ use futures::FutureExt;
 use swarm_api::time::nanos;
 use swarm_api::{Node, Service, Task, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_raft_store::{Store, StoreError, Subscription, View};
+use tokio_util::sync::CancellationToken;
 
 use super::runner::{ReconcileError, Runner};
 use crate::clock::Clock;
@@ -21,8 +22,12 @@ const HORIZON: Duration = Duration::from_secs(12 * 3600);
 /// Longest time that a simulation may take: nobody waits longer for the answer, and it keeps a thread busy.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Lets the store's cluster live until it comes to rest. Returns whether it has.
-pub(crate) async fn simulate(store: &Store, start: i64) -> Result<bool, ReconcileError> {
+/// Lets the store's cluster live until it comes to rest or `cancel` fires. Returns whether it came to rest.
+pub(crate) async fn simulate(
+    store: &Store,
+    start: i64,
+    cancel: &CancellationToken,
+) -> Result<bool, ReconcileError> {
     let time = Arc::new(AtomicI64::new(start));
     let shown = Arc::clone(&time);
     let clock = Clock::new(move || {
@@ -34,7 +39,7 @@ pub(crate) async fn simulate(store: &Store, start: i64) -> Result<bool, Reconcil
     let mut events = store.subscribe();
     let mut agents = Agents { told: None, news: store.subscribe() };
     for _ in 0..MAX_STEPS {
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > PATIENCE || cancel.is_cancelled() {
             return Ok(false);
         }
         let now = time.load(Ordering::Relaxed);

@@ -7,21 +7,26 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use swarm_api::DockerSocket;
-use swarm_docker_api::{Access, Entrance, Guest, Socket};
+use swarm_budget::{Budgets, ConnectionLimit, Permit, Tier};
+use swarm_docker_api::{Access, Entrance, Guest, Socket, TOO_MANY_CONNECTIONS};
 use swarm_engine::Engine;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::UnixStream;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use crate::server::limit::{ConnectionLimit, Permit};
-use crate::server::peer::{self, Peer};
+use crate::server::peer;
 
 /// Connections at the same time: with the reserve, fewer than the server takes, so that newcomers always get to where an idle
 /// connection makes room for them.
 const CONNECTIONS_MAX: usize = 2048;
 /// As many of them may be one container's, or the host's: more than tools hold that listen and wait.
 const CONNECTIONS_PER_PEER: usize = 1024;
+/// Connections of a read-only caller above its request limit, so that it gets an error for a request before it loses connections.
+const EXTRA_CONNECTIONS: usize = 32;
+/// Concurrent lookups of the peer's container. Each uses a blocking thread.
+const PEER_LOOKUPS: usize = 4;
 /// Connections for the host's root when there is no other place left. Each newcomer there gets one, and the oldest one ends if it
 /// must: commands are short, and who listens for ever can do so again.
 const RESERVE: usize = 64;
@@ -38,13 +43,16 @@ pub struct HostSocket {
     /// By the ids of containers; the host's own processes have none.
     connections: ConnectionLimit<String>,
     reserve: ConnectionLimit<String>,
+    lookups: Semaphore,
+    budgets: Budgets,
 }
 
 impl HostSocket {
-    pub fn new(socket: Socket, engine: Engine) -> Self {
-        let connections = ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_PEER);
-        let reserve = ConnectionLimit::new(RESERVE, RESERVE);
-        Self { socket, engine, connections, reserve }
+    pub fn new(socket: Socket, engine: Engine, budgets: &Budgets) -> Self {
+        let connections = budgets.connection_limit("socket", CONNECTIONS_MAX, CONNECTIONS_PER_PEER);
+        let reserve = budgets.connection_limit("socket", RESERVE, RESERVE);
+        let lookups = Semaphore::new(PEER_LOOKUPS);
+        Self { socket, engine, connections, reserve, lookups, budgets: budgets.clone() }
     }
 }
 
@@ -56,24 +64,41 @@ impl Entrance for HostSocket {
         self.socket.accept().await
     }
 
-    async fn admit(&self, newcomer: UnixStream) -> Option<Guest<HostConnection>> {
-        let Peer { container, access } = peer::of(&self.engine, &newcomer).await;
-        let is_root = container.is_none() && newcomer.peer_cred().is_ok_and(|it| it.uid() == 0);
-        let permit = self.connections.acquire(container.unwrap_or_default());
-        let permit = permit.or_else(|| is_root.then(|| self.reserve.seize(String::new())))?;
-        let access = match access {
+    async fn admit(&self, mut newcomer: UnixStream) -> Option<Guest<HostConnection>> {
+        let lookup = self.lookups.acquire().await;
+        let peer = peer::of(&self.engine, &newcomer).await;
+        drop(lookup);
+        let access = match peer.access {
             DockerSocket::Full | DockerSocket::Default => self.socket.access,
-            DockerSocket::ReadOnly => Access::ReadOnly,
-            DockerSocket::Off => {
-                permit.activity.evicted.run_until_cancelled(refuse(newcomer)).await;
-                return None;
+            DockerSocket::ReadOnly | DockerSocket::Off => Access::ReadOnly,
+        };
+        let (tier, max) = match access {
+            Access::Full => (Tier::Admin, CONNECTIONS_PER_PEER),
+            Access::ReadOnly => {
+                (Tier::ReadOnly, Tier::ReadOnly.limits().requests + EXTRA_CONNECTIONS)
             }
         };
+        let is_root = peer.container.is_none()
+            && access == Access::Full
+            && newcomer.peer_cred().is_ok_and(|it| it.uid() == 0);
+        let key = peer.container.clone().unwrap_or_default();
+        let permit = self.connections.acquire_up_to(key, max);
+        let permit = permit.or_else(|| is_root.then(|| self.reserve.seize(String::new())));
+        let Some(permit) = permit else {
+            // Without a permit there is no waiting for the request; the response fits in the socket's buffer.
+            let _ = newcomer.write_all(TOO_MANY_CONNECTIONS).await;
+            return None;
+        };
+        if peer.access == DockerSocket::Off {
+            permit.activity.evicted.run_until_cancelled(refuse(newcomer)).await;
+            return None;
+        }
+        let account = Some(self.budgets.account(peer.caller(tier)));
         let is_busy = permit.activity.busy();
         let until = permit.activity.evicted.clone();
         let evicted = Box::pin(permit.activity.evicted.clone().cancelled_owned());
         let stream = HostConnection { stream: newcomer, evicted, _permit: permit };
-        Some(Guest { stream, access, user: None, is_busy, until })
+        Some(Guest { stream, access, user: None, account, is_busy, until })
     }
 
     fn handle(connection: &HostConnection) -> Option<UnixStream> {

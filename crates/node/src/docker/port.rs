@@ -8,16 +8,17 @@ use std::time::{Duration, SystemTime};
 use swarm_agent::session_state::SessionState;
 use swarm_api::time::nanos_of;
 use swarm_api::{ApiClient, time};
+use swarm_budget::{Budgets, Caller, ConnectionLimit, Tier, origin};
 use swarm_ca::{ApiTls, CaError, ClientConnection, see_off};
-use swarm_docker_api::{Access, Entrance, Guest, User};
+use swarm_docker_api::{Access, Entrance, Guest, TOO_MANY_CONNECTIONS, User};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::server::Connected;
 
-use crate::server::connection::origin;
-use crate::server::limit::ConnectionLimit;
+use crate::server::callers;
+use crate::server::clients::Accepted;
 
 /// Clients that have yet to prove who they are: few enough that they leave places for others.
 const HANDSHAKES_MAX: usize = 512;
@@ -52,7 +53,8 @@ pub struct Port {
     /// By the digests of clients' certificates.
     connections: ConnectionLimit<String>,
     /// Takes those of `swarmctl`.
-    calls: mpsc::Sender<ClientConnection>,
+    calls: mpsc::Sender<Accepted>,
+    budgets: Budgets,
 }
 
 impl Port {
@@ -62,15 +64,31 @@ impl Port {
         access: Access,
         tls: watch::Receiver<Option<ApiTls>>,
         session: watch::Receiver<SessionState>,
-        calls: mpsc::Sender<ClientConnection>,
+        calls: mpsc::Sender<Accepted>,
+        budgets: &Budgets,
     ) -> Self {
-        let handshakes = ConnectionLimit::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS);
-        let connections = ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_CLIENT);
-        Self { listener, access, tls, session, handshakes, connections, calls }
+        let handshakes =
+            budgets.connection_limit("handshake", HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS);
+        let connections =
+            budgets.connection_limit("client", CONNECTIONS_MAX, CONNECTIONS_PER_CLIENT);
+        Self {
+            listener,
+            access,
+            tls,
+            session,
+            handshakes,
+            connections,
+            calls,
+            budgets: budgets.clone(),
+        }
     }
 
     /// Finds out who has connected. `None` if it is `swarmctl`, which is answered elsewhere.
-    async fn greet(&self, tcp: TcpStream) -> Result<Option<Guest<ClientConnection>>, CaError> {
+    async fn greet(
+        &self,
+        tcp: TcpStream,
+        remote: SocketAddr,
+    ) -> Result<Option<Guest<ClientConnection>>, CaError> {
         let refused = |why: &str| CaError::Handshake(why.to_owned());
         let mut first = [0];
         let read = tcp.peek(&mut first).await.map_err(|error| refused(&error.to_string()))?;
@@ -80,15 +98,25 @@ impl Port {
         }
         let tls = self.tls.borrow().clone();
         let tls = tls.ok_or_else(|| refused("this node has no certificate for it yet"))?;
-        let connection = ClientConnection::accept(&tls, tcp).await?;
+        let address = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
+        let handshake = address.run(async move { ClientConnection::accept(&tls, tcp).await });
+        let mut connection = handshake.await.ok_or_else(|| refused("the daemon is stopping"))??;
         let client = find(&self.session.borrow(), connection.digest());
         let client = client.ok_or_else(|| refused("the client was removed"))?;
         let is_of_swarmctl = connection.is_of_swarmctl();
         if is_of_swarmctl && self.access == Access::ReadOnly {
             return Err(refused("swarmctl has no use for a read-only port"));
         }
-        let permit = self.connections.acquire_share(client.digest.clone());
-        let permit = permit.ok_or_else(|| refused("too many requests are being answered"))?;
+        let Some(permit) = self.connections.acquire_share(client.digest.clone()) else {
+            // Reading the request first keeps the kernel from discarding the response on close.
+            if !is_of_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
+                let _ = connection.write_all(TOO_MANY_CONNECTIONS).await;
+                let _ = connection.shutdown().await;
+            }
+            return Err(refused("the client has too many connections"));
+        };
+        let caller = callers::of_client(&client, self.access == Access::ReadOnly);
+        let account = self.budgets.account(caller);
         tracing::debug!(client = client.name, is_of_swarmctl, "a client has connected");
         let (is_busy, until) = (permit.activity.busy(), permit.activity.evicted.clone());
         if is_of_swarmctl {
@@ -103,11 +131,18 @@ impl Port {
         });
         if is_of_swarmctl {
             // A closed channel means that the daemon is stopping.
-            let _ = self.calls.send(stream).await;
+            let _ = self.calls.send(Accepted { stream, account, evicted: until }).await;
             return Ok(None);
         }
         let user = Some(User { client, from });
-        Ok(Some(Guest { stream, access: self.access, user, is_busy, until }))
+        Ok(Some(Guest {
+            stream,
+            access: self.access,
+            user,
+            account: Some(account),
+            is_busy,
+            until,
+        }))
     }
 }
 
@@ -140,7 +175,7 @@ impl Entrance for Port {
         let permit = self.handshakes.acquire(origin(remote.ip()))?;
         // A small answer must not wait for the next one.
         let _ = tcp.set_nodelay(true);
-        let greeting = timeout(HANDSHAKE_WITHIN, self.greet(tcp));
+        let greeting = timeout(HANDSHAKE_WITHIN, self.greet(tcp, remote));
         let greeted = permit.activity.evicted.run_until_cancelled(greeting).await?;
         match greeted {
             Ok(Ok(admitted)) => return admitted,

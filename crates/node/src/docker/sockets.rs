@@ -97,7 +97,7 @@ impl Sockets {
             open_to_users(&wanted)?;
             kept.push((wanted.path, socket.as_fd().try_clone_to_owned()?));
             let socket = Socket { listener: socket, access: wanted.access };
-            listeners.push(HostSocket::new(socket, host.engine.clone()));
+            listeners.push(HostSocket::new(socket, host.engine.clone(), &host.budgets));
         }
         let paths = kept.iter().map(|(path, _)| path.clone()).collect();
         let program = host.args.program(host.args.sockets.as_ref(), PROGRAM, "--sockets")?;

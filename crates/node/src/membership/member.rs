@@ -36,8 +36,8 @@ use crate::membership::cleanup::clean_up;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
 use crate::network;
+use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
-use crate::server::serve_tls;
 use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Services that other nodes may call on a node that is no manager.
@@ -179,13 +179,9 @@ impl Member {
             .add_service(NodeEngineServer::new(engine));
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone());
         let router = router.counted_by(host.tally.clone());
-        let serving = serve_tls(listener, credentials.clone(), router, cancel.clone());
-        let fatal = host.fatal.clone();
-        self.tracker.spawn(async move {
-            if let Err(error) = serving.await {
-                fatal.send_replace(Some(format!("the listener for other nodes failed: {error}")));
-            }
-        });
+        let (budgets, session) = (host.budgets.clone(), agent.session());
+        let port = ClusterPort::new(credentials.clone(), router, budgets, session, cancel.clone());
+        self.tracker.spawn(port.serve(listener));
     }
 
     /// Calls the managers from now on, and follows what they tell of this node.

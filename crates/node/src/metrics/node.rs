@@ -28,6 +28,8 @@ pub struct NodeFigures {
     pub images: usize,
     pub image_bytes: u64,
     pub calls: Vec<(&'static str, Code, Calls)>,
+    /// Exceeded budgets by class of caller and resource.
+    pub rejections: Vec<(&'static str, swarm_budget::Resource, u64)>,
     /// None while the node is in no cluster.
     pub networks: Option<NetworkFigures>,
 }
@@ -165,7 +167,12 @@ impl NodeFigures {
             let (service, method) = split(path);
             ([service, method], time.as_secs_f64())
         });
+        let rejections = self.rejections.iter();
+        let rejections =
+            rejections.map(|(class, what, count)| ([*class, what.name()], *count as f64));
         vec![
+            Metric::counter("swarm_budget_exceeded_total", "Times a caller exceeded its budget.")
+                .by(["caller", "resource"], rejections),
             Metric::counter("swarm_rpc_requests_total", "Calls that the node was asked.")
                 .by(["service", "method", "code"], counts),
             Metric::counter("swarm_rpc_seconds_total", "Time until their answers began.")

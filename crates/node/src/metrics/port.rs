@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
@@ -18,6 +19,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use swarm_agent::session_state::SessionState;
+use swarm_budget::{Account, Budgets, Caller, Protocol, Tier, origin};
 use swarm_ca::{ApiTls, ClientConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,8 +28,6 @@ use tokio::time::{sleep, timeout};
 
 use super::Exporter;
 use crate::host::Host;
-use crate::server::connection::origin;
-use crate::server::limit::ConnectionLimit;
 
 /// As OpenMetrics wants it.
 const FORMAT: HeaderValue =
@@ -54,6 +54,7 @@ pub struct Port {
     guard: Arc<Guard>,
     /// None while the node is in no cluster.
     tls: watch::Receiver<Option<ApiTls>>,
+    budgets: Budgets,
 }
 
 /// Decides who may ask.
@@ -79,13 +80,15 @@ impl Port {
         let is_loopback = address.ip().is_loopback();
         let guard = Guard { is_loopback, token_file, session: host.session.subscribe() };
         let listener = TcpListener::bind(address).await?;
-        Ok(Self { listener, guard: Arc::new(guard), tls: host.api_tls.subscribe() })
+        let (tls, budgets) = (host.api_tls.subscribe(), host.budgets.clone());
+        Ok(Self { listener, guard: Arc::new(guard), tls, budgets })
     }
 
     /// Answers until dropped.
     pub async fn serve(self, exporter: Exporter) {
         let exporter = Arc::new(exporter);
-        let limit = ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS);
+        let limit =
+            self.budgets.connection_limit("visitor", CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS);
         loop {
             let (tcp, from) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
@@ -98,8 +101,11 @@ impl Port {
             let Some(permit) = limit.acquire(origin(from.ip())) else { continue };
             let (exporter, guard) = (exporter.clone(), self.guard.clone());
             let tls = self.tls.borrow().clone();
+            let account = self.budgets.account(Caller::address(Tier::Visitor, from.ip()));
             tokio::spawn(async move {
-                let conversation = greet(tcp, tls, exporter, guard, permit.activity.busy());
+                let is_busy = permit.activity.busy();
+                let conversation =
+                    account.run(greet(tcp, tls, exporter, guard, account.clone(), is_busy));
                 // Who takes longer is cut off.
                 let conversation = timeout(LIFETIME, conversation);
                 let _ = permit.activity.evicted.run_until_cancelled(conversation).await;
@@ -113,17 +119,18 @@ async fn greet(
     tls: Option<ApiTls>,
     exporter: Arc<Exporter>,
     guard: Arc<Guard>,
+    account: Account,
     is_busy: Arc<AtomicBool>,
 ) {
     if guard.is_loopback {
-        return converse(tcp, String::new(), exporter, guard, is_busy).await;
+        return converse(tcp, String::new(), exporter, guard, account, is_busy).await;
     }
     // Without a certificate of its own, the node cannot say who it is.
     let Some(tls) = tls.map(|tls| tls.without_certificates()) else { return };
     match timeout(REQUEST_WITHIN, ClientConnection::accept(&tls, tcp)).await {
         Ok(Ok(connection)) => {
             let digest = connection.digest().to_owned();
-            converse(connection, digest, exporter, guard, is_busy).await;
+            converse(connection, digest, exporter, guard, account, is_busy).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "refused a client that asked for metrics"),
         Err(_) => {}
@@ -137,14 +144,16 @@ async fn converse<S>(
     digest: String,
     exporter: Arc<Exporter>,
     guard: Arc<Guard>,
+    account: Account,
     is_busy: Arc<AtomicBool>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(|request: Request<Incoming>| {
         let (exporter, guard, digest, is_busy) = (&exporter, &guard, &digest, &is_busy);
-        async move {
-            let answer = match guard.admit(&request.into_parts().0, digest).await {
+        let served = account.clone().serve(Protocol::Http, request, move |request| async move {
+            let (head, _) = request.into_parts();
+            match guard.admit(&head, digest).await {
                 Ok(()) => {
                     is_busy.store(true, Ordering::Relaxed);
                     let answer = answer(exporter).await;
@@ -152,8 +161,15 @@ async fn converse<S>(
                     answer
                 }
                 Err(refusal) => refusal,
-            };
-            Ok::<_, Infallible>(answer)
+            }
+        });
+        async move {
+            Ok::<_, Infallible>(match served.await {
+                Ok(response) => response.map(Either::Left),
+                Err(exceeded) => {
+                    refusal(StatusCode::TOO_MANY_REQUESTS, &exceeded.to_string()).map(Either::Right)
+                }
+            })
         }
     });
     let connection = http1::Builder::new()

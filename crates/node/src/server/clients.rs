@@ -3,30 +3,36 @@
 
 use std::convert::Infallible;
 use std::future::ready;
-use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::StreamExt;
 use swarm_agent::session_state::SessionState;
+use swarm_budget::Account;
 use swarm_ca::{Caller, ClientConnection, ClientInfo};
 use swarm_manager::identity::authorize::audience;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
-use tonic::transport::Server;
-use tonic::transport::server::TcpConnectInfo;
+use tonic::transport::server::{Connected, TcpConnectInfo};
 use tower::Service;
 
-use super::DRAIN;
+use super::grpc::{self, Http2, Keepalive};
 use super::router::Router;
 
 /// Time between two pings on a connection, and for their answers: lines between users and clusters may be slow.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+const KEEPALIVE: Keepalive =
+    Keepalive { interval: Duration::from_secs(10), timeout: Duration::from_secs(10) };
+
+/// An authenticated gRPC connection of a client.
+pub struct Accepted {
+    pub stream: ClientConnection,
+    pub account: Account,
+    /// Cancelled when the connection loses its permit.
+    pub evicted: CancellationToken,
+}
 
 /// All services of this node, for clients.
 #[derive(Clone)]
@@ -38,28 +44,21 @@ pub struct Calls {
 
 impl Calls {
     /// Answers on the connections that are `accepted`, until cancelled.
-    pub async fn serve(
-        self,
-        accepted: mpsc::Receiver<ClientConnection>,
-        cancel: CancellationToken,
-    ) {
-        let accepted = ReceiverStream::new(accepted).map(Ok::<_, io::Error>);
-        let serving = Server::builder()
-            .http2_keepalive_interval(Some(KEEPALIVE))
-            .http2_keepalive_timeout(Some(KEEPALIVE))
-            .serve_with_incoming_shutdown(self, accepted, cancel.clone().cancelled_owned());
-        let drained = async {
-            cancel.cancelled().await;
-            sleep(DRAIN).await;
-        };
-        tokio::select! {
-            served = serving => {
-                if let Err(error) = served {
-                    tracing::warn!(%error, "clients from other machines are not answered any more");
-                }
-            }
-            () = drained => {}
+    pub async fn serve(self, mut accepted: mpsc::Receiver<Accepted>, cancel: CancellationToken) {
+        let connections = TaskTracker::new();
+        while let Some(Some(next)) = cancel.run_until_cancelled(accepted.recv()).await {
+            let Accepted { stream, account, evicted } = next;
+            let (info, calls) = (stream.connect_info(), self.clone());
+            let (keepalive, cancel) = (Some(KEEPALIVE), cancel.clone());
+            let http2 = Http2 { account: account.clone(), keepalive, cancel };
+            let serving = http2.serve(stream, move |mut request| {
+                request.extensions_mut().insert(info.clone());
+                grpc::call(account.clone(), calls.clone(), request)
+            });
+            connections.spawn(evicted.run_until_cancelled_owned(serving));
         }
+        connections.close();
+        connections.wait().await;
     }
 
     /// Refuses what is not for this client, and puts into the request who asks.

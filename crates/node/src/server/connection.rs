@@ -7,38 +7,29 @@ use std::any::Any;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use swarm_budget::{Activity, Budgets, ConnectionLimit, origin};
 use swarm_ca::{Caller, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
-use tokio_util::sync::WaitForCancellationFutureOwned;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::codegen::http::Extensions;
 use tonic::transport::server::{Connected, TcpConnectInfo};
-
-use crate::server::limit::{Activity, ConnectionLimit};
 
 /// Connections without a certificate: enough for all nodes of a cluster that join or come back at once.
 const ANONYMOUS_MAX: usize = 512;
 /// Connections without a certificate from one address, behind which may be a whole site.
 const ANONYMOUS_PER_ADDRESS: usize = 64;
-/// Connections of one node: each call has its own, and a manager makes many calls for others.
+/// Connections of one node. Those that a manager opens for its users do not count.
 const PER_NODE: usize = 1024;
 /// A connection without a request ends after this time: nobody connects without a question.
 const FIRST_REQUEST: Duration = Duration::from_secs(10);
 /// A connection without a certificate ends after this time, in which a node gets one.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
-/// Bits of an IPv6 address that name a host within its network.
-const IPV6_HOST_BITS: u32 = 64;
-
-/// The key by which addresses are counted: a host may use all addresses of its IPv6 network.
-pub fn origin(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(v6) => IpAddr::V6(((u128::from(v6) >> IPV6_HOST_BITS) << IPV6_HOST_BITS).into()),
-        v4 @ IpAddr::V4(_) => v4,
-    }
-}
 
 /// The limits of a listener. Clones share them.
 #[derive(Clone)]
@@ -47,16 +38,14 @@ pub struct Admission {
     nodes: ConnectionLimit<String>,
 }
 
-impl Default for Admission {
-    fn default() -> Self {
+impl Admission {
+    pub fn new(budgets: &Budgets) -> Self {
         Self {
-            anonymous: ConnectionLimit::new(ANONYMOUS_MAX, ANONYMOUS_PER_ADDRESS),
-            nodes: ConnectionLimit::new(usize::MAX, PER_NODE),
+            anonymous: budgets.connection_limit("anonymous", ANONYMOUS_MAX, ANONYMOUS_PER_ADDRESS),
+            nodes: budgets.connection_limit("node", usize::MAX, PER_NODE),
         }
     }
-}
 
-impl Admission {
     /// Returns `None` if too many connections of this kind are open.
     pub fn admit(&self, connection: Connection, remote: SocketAddr) -> Option<LimitedConnection> {
         let caller = connection.connect_info();
@@ -67,14 +56,15 @@ impl Admission {
                 (Box::new(permit), activity, None)
             }
             Caller::Anonymous | Caller::Local | Caller::Client { .. } => {
-                let permit = self.anonymous.acquire(origin(remote.ip()))?;
+                let permit = self.anonymous.acquire_unauthenticated(origin(remote.ip()))?;
                 let activity = permit.activity.clone();
                 (Box::new(permit), activity, Some(ANONYMOUS_LIFETIME))
             }
         };
         let expiry = Expiry::new(activity.clone(), lifetime);
-        let info = ConnectionInfo { caller, remote, activity };
-        Some(LimitedConnection { connection, info, expiry, _permit: permit })
+        let permit = Arc::new(Mutex::new(Some(permit)));
+        let info = ConnectionInfo { caller, remote, activity, permit };
+        Some(LimitedConnection { connection, info, expiry })
     }
 }
 
@@ -84,9 +74,29 @@ pub struct ConnectionInfo {
     caller: Caller,
     remote: SocketAddr,
     activity: Activity,
+    permit: Arc<Mutex<Option<Box<dyn Any + Send>>>>,
 }
 
 impl ConnectionInfo {
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    pub fn remote(&self) -> SocketAddr {
+        self.remote
+    }
+
+    /// Returns the token that is cancelled when the connection loses its permit.
+    pub fn evicted(&self) -> &CancellationToken {
+        &self.activity.evicted
+    }
+
+    /// Stops counting the connection towards its peer's limit.
+    pub fn release_permit(&self) {
+        self.activity.note_request();
+        self.permit.lock().take();
+    }
+
     /// Notes a request, and puts into it who asks and from where. A node keeps its connection for the next request; for all
     /// others the answer's end is noted when what this returns is dropped.
     pub fn describe_in(self, extensions: &mut Extensions) -> Option<Answering> {
@@ -153,14 +163,11 @@ pub struct LimitedConnection {
     connection: Connection,
     info: ConnectionInfo,
     expiry: Expiry,
-    _permit: Box<dyn Any + Send>,
 }
 
-impl Connected for LimitedConnection {
-    type ConnectInfo = ConnectionInfo;
-
-    fn connect_info(&self) -> ConnectionInfo {
-        self.info.clone()
+impl LimitedConnection {
+    pub fn info(&self) -> &ConnectionInfo {
+        &self.info
     }
 }
 
@@ -201,13 +208,6 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-
-    #[test]
-    fn a_whole_network_of_ipv6_is_one_origin() {
-        let origin = |text: &str| origin(text.parse().unwrap()).to_string();
-        assert_eq!(origin("2001:db8:1:2:3:4:5:6"), "2001:db8:1:2::");
-        assert_eq!(origin("::ffff:10.0.0.7"), "10.0.0.7");
-    }
 
     /// Seconds after which a connection ends.
     async fn seconds_open(has_requested: bool, lifetime: Option<Duration>) -> Option<u64> {

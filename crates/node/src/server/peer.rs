@@ -7,6 +7,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{getsockopt, sockopt};
 use swarm_api::{DockerSocket, docker_socket};
+use swarm_budget::{Caller, Tier};
 use swarm_engine::{ContainerState, Engine};
 use tokio::net::UnixStream;
 
@@ -16,6 +17,16 @@ pub struct Peer {
     pub container: Option<String>,
     /// What it may do on this node. Processes of the host may do everything: the mode of the socket's file has let them in.
     pub access: DockerSocket,
+}
+
+impl Peer {
+    /// Returns the owner of this process's budget. All processes outside of containers share one per tier.
+    pub fn caller(&self, tier: Tier) -> Caller {
+        match &self.container {
+            Some(id) => Caller::new(tier, format!("container {id}")),
+            None => Caller::new(tier, format!("the host's {} socket", tier.name())),
+        }
+    }
 }
 
 /// Finds out who has connected.

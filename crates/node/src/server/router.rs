@@ -10,6 +10,9 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use swarm_manager::identity::authorize::{Audience, audience};
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -18,6 +21,8 @@ use tower::{Service, ServiceExt};
 
 use crate::server::connection::ConnectionInfo;
 use crate::server::tally::{Tally, known};
+
+const NODE_CONTROL: &str = "/swarm.v1.NodeControl/";
 
 /// The routes of the manager on this node. Clones share them.
 #[derive(Clone)]
@@ -66,12 +71,16 @@ pub struct Router {
     own_prefixes: Arc<[&'static str]>,
     manager: ManagerRoutes,
     tally: Tally,
+    /// The daemon's main runtime.
+    runtime: Handle,
 }
 
 impl Router {
-    /// Sends calls whose path starts with one of `own_prefixes` to `own`, all others to the manager.
+    /// Sends calls whose path starts with one of `own_prefixes` to `own`, all others to the manager. Must be called on
+    /// the daemon's main runtime.
     pub fn new(own: Routes, own_prefixes: &[&'static str], manager: ManagerRoutes) -> Self {
-        Self { own, own_prefixes: own_prefixes.into(), manager, tally: Tally::default() }
+        let (tally, runtime) = (Tally::default(), Handle::current());
+        Self { own, own_prefixes: own_prefixes.into(), manager, tally, runtime }
     }
 
     /// Has `tally` count all calls.
@@ -104,10 +113,20 @@ impl Service<Request<Body>> for Router {
         };
         let (tally, path, begun) =
             (self.tally.clone(), known(request.uri().path()), Instant::now());
+        // Calls such as `Init` and `Join` spawn the tasks of the agent and the manager, which must not run on an API pool.
+        let is_membership_call =
+            path.starts_with(NODE_CONTROL) && audience(path) == Some(Audience::Host);
+        let runtime = is_membership_call.then(|| self.runtime.clone());
         Box::pin(async move {
-            let answer = match target {
-                Ok(routes) => routes.oneshot(request).await?,
-                Err(status) => status.into_http(),
+            let answer = match (target, runtime) {
+                (Ok(routes), None) => routes.oneshot(request).await?,
+                (Ok(routes), Some(runtime)) => {
+                    match AbortOnDropHandle::new(runtime.spawn(routes.oneshot(request))).await {
+                        Ok(response) => response?,
+                        Err(error) => Status::internal(error.to_string()).into_http(),
+                    }
+                }
+                (Err(status), _) => status.into_http(),
             };
             tally.note(path, &answer, begun.elapsed());
             let Some(answering) = answering else { return Ok(answer) };

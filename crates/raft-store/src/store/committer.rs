@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -47,6 +48,8 @@ pub(crate) struct Committer {
     queue: Mutex<Queue>,
     // Held while a command is on its way.
     turn: tokio::sync::Mutex<()>,
+    // The runtime that opened the store. A batch has transactions of many callers, so it must not wait on the runtime of one.
+    runtime: Handle,
 }
 
 #[derive(Default)]
@@ -161,7 +164,14 @@ impl Committer {
         precomputed: PrecomputedCell,
     ) -> Arc<Self> {
         let (queue, turn) = (Mutex::default(), tokio::sync::Mutex::new(()));
-        Arc::new(Self { publisher, consensus, precomputed, queue, turn })
+        Arc::new(Self {
+            publisher,
+            runtime: Handle::current(),
+            consensus,
+            precomputed,
+            queue,
+            turn,
+        })
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -263,7 +273,7 @@ impl Committer {
         queue.opened += 1;
         let id = queue.opened;
         // It ends with the command; when the store is gone nobody waits for it.
-        tokio::spawn(Arc::clone(self).propose_batch(consensus.clone(), id));
+        self.runtime.spawn(Arc::clone(self).propose_batch(consensus.clone(), id));
         let open = Open { id, term, batch, result: watch::Sender::new(None) };
         queue.open.insert(open).pending()
     }

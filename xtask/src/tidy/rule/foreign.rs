@@ -31,6 +31,7 @@ const NOT_PURE: &[&str] = &[
     "demo-web",
     "swarm-agent",
     "swarm-api",
+    "swarm-budget",
     "swarm-build",
     "swarm-buildkit",
     "swarm-ca",

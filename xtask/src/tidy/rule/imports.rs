@@ -7,6 +7,7 @@ use crate::workspace::Package;
 /// Every package with the packages of the project that it may use.
 const TABLE: &[(&str, &[&str])] = &[
     ("swarm-api", &[]),
+    ("swarm-budget", &[]),
     ("swarm-client", &["swarm-api"]),
     ("swarm-room", &[]),
     ("swarm-engine", &["swarm-room"]),
@@ -25,7 +26,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("swarm-build", &["swarm-containers", "swarm-dockerfile", "swarm-engine"]),
     ("swarm-buildkit", &["swarm-build", "swarm-containers", "swarm-dockerfile", "swarm-engine"]),
     ("swarm-docker-api", DOCKER_API),
-    ("swarm-ui", &["swarm-api", "swarm-client", "swarm-docker-json"]),
+    ("swarm-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-json"]),
     ("swarm-manager", MANAGER),
     ("swarm-agent", AGENT),
     ("swarm-lab", &[]),
@@ -41,6 +42,7 @@ const TABLE: &[(&str, &[&str])] = &[
 
 const DOCKER_API: &[&str] = &[
     "swarm-api",
+    "swarm-budget",
     "swarm-build",
     "swarm-buildkit",
     "swarm-client",
@@ -62,7 +64,7 @@ const CTL: &[&str] = &[
 ];
 
 const MANAGER: &[&str] =
-    &["swarm-api", "swarm-ca", "swarm-raft-store", "swarm-scheduler", "swarm-room"];
+    &["swarm-api", "swarm-budget", "swarm-ca", "swarm-raft-store", "swarm-scheduler", "swarm-room"];
 
 const AGENT: &[&str] =
     &["swarm-api", "swarm-ca", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-room"];
@@ -70,6 +72,7 @@ const AGENT: &[&str] =
 /// Whatever reads what strangers write.
 const FUZZ: &[&str] = &[
     "swarm-api",
+    "swarm-budget",
     "swarm-client",
     "swarm-compose",
     "swarm-containers",
@@ -83,6 +86,7 @@ const FUZZ: &[&str] = &[
 /// The composition root: all but the client's side.
 const NODE: &[&str] = &[
     "swarm-api",
+    "swarm-budget",
     "swarm-client",
     "swarm-ca",
     "swarm-raft-store",

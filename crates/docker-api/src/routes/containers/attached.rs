@@ -1,6 +1,6 @@
 //! The networks and ports of containers: for those of tasks, what this node's agent knows, for others what is kept with them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -79,12 +79,11 @@ impl Attached {
         self.tasks.get(container.task_labels()?.get(TASK_LABEL)?).map(|task| &**task)
     }
 
-    /// Whether the container is in the network of this name or id.
-    pub fn is_in(&self, container: &ContainerState, network: &str) -> bool {
-        let named = |(name, endpoint): &(String, Endpoint)| {
-            name == network || endpoint.network_id() == network
-        };
-        mode(container) == network || self.networks(container).0.iter().any(named)
+    /// Returns the names and ids by which a filter selects the container's networks.
+    pub fn network_names(&self, container: &ContainerState) -> Vec<String> {
+        let networks = self.networks(container).0.into_iter();
+        let names = networks.flat_map(|(name, endpoint)| [name, endpoint.network_id().to_owned()]);
+        names.chain([mode(container).to_owned()]).collect()
     }
 
     /// `NetworkSettings.Networks`.
@@ -157,12 +156,10 @@ impl Attached {
         if container.owner() == Owner::User {
             let settings = Settings::of(container);
             let published = settings.ports.iter().map(|port| (port.target, port.protocol));
-            for (port, protocol) in settings.exposed.iter().copied().chain(published) {
-                let name = format!("{port}/{protocol}");
-                if !all.contains(&name) {
-                    all.push(name);
-                }
-            }
+            let own = settings.exposed.iter().copied().chain(published);
+            all.extend(own.map(|(port, protocol)| format!("{port}/{protocol}")));
+            let mut seen = HashSet::new();
+            all.retain(|name| seen.insert(name.clone()));
         }
         all
     }
@@ -173,7 +170,8 @@ impl Attached {
             return json!([]);
         }
         let held = self.ports(container);
-        let is_free = |name: &String| !held.iter().any(|port| port.name() == *name);
+        let held_names: HashSet<String> = held.iter().map(Bound::name).collect();
+        let is_free = |name: &String| !held_names.contains(name);
         let exposed = self.exposed(container).into_iter().filter(is_free);
         let exposed = exposed.filter_map(|name| {
             let (port, kind) = name.split_once('/')?;

@@ -1,6 +1,6 @@
 //! A container as JSON, in short and in full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -250,7 +250,7 @@ fn config(container: &ContainerState, image: Option<&Image>, attached: &Attached
 /// What was asked for, and what the image has beside it. A name without a value takes one away.
 fn environment(spec: &ContainerSpec, image: &[String]) -> Vec<String> {
     let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let own: Vec<String> = spec.env.iter().map(name).collect();
+    let own: HashSet<String> = spec.env.iter().map(name).collect();
     let of_image = image.iter().filter(|entry| !own.contains(&name(entry)));
     spec.env.iter().chain(of_image).cloned().collect()
 }

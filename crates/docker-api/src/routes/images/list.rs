@@ -21,7 +21,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let mut images = api.engine().images().list().await?;
     images.retain(|image| until.is_none_or(|until| nanos(image.created.as_deref()) < until));
     for (key, is_before) in [("before", true), ("since", false)] {
-        for reference in filters.of(key) {
+        for reference in filters.limited(key)? {
             let at = seconds(api.engine().images().get(reference).await?.created.as_deref());
             images.retain(|image| {
                 let created = seconds(image.created.as_deref());
@@ -30,23 +30,28 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
         }
     }
     images.retain(|image| passes(image, &filters));
-    let references = filters.of("reference");
+    let references = compile(filters.limited("reference")?);
     if !references.is_empty() {
         // Those names alone are shown that are asked for.
         for image in &mut images {
-            image.repo_tags.retain(|name| is_meant(name, references));
-            image.repo_digests.retain(|name| is_meant(name, references));
+            image.repo_tags.retain(|name| is_meant(name, &references));
+            image.repo_digests.retain(|name| is_meant(name, &references));
         }
         images.retain(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty());
     }
     Ok(Json(images.iter().map(summary).collect()))
 }
 
+/// Pairs each value with its glob, if it is a valid one.
+fn compile(values: &[String]) -> Vec<(&str, Option<Glob>)> {
+    values.iter().map(|value| (value.as_str(), Glob::of_paths(value).ok())).collect()
+}
+
 /// Whether a name of an image is one of those, or fits one of those patterns, with its tag or digest or without.
-fn is_meant(name: &str, wanted: &[String]) -> bool {
-    wanted.iter().any(|wanted| {
-        let pattern = Glob::of_paths(wanted).ok();
-        let fits = |name: &str| name == wanted || pattern.as_ref().is_some_and(|p| p.matches(name));
+fn is_meant(name: &str, wanted: &[(&str, Option<Glob>)]) -> bool {
+    wanted.iter().any(|(wanted, pattern)| {
+        let fits =
+            |name: &str| name == *wanted || pattern.as_ref().is_some_and(|p| p.matches(name));
         fits(name) || fits(untagged(name))
     })
 }
@@ -88,7 +93,8 @@ pub fn summary(image: &ImageSummary) -> Value {
 mod tests {
     #[test]
     fn a_name_is_meant_with_its_tag_or_without() {
-        let is_meant = |name: &str, wanted: &str| super::is_meant(name, &[wanted.to_owned()]);
+        let is_meant =
+            |name: &str, wanted: &str| super::is_meant(name, &super::compile(&[wanted.to_owned()]));
         for wanted in ["web", "web:1", "we*", "*:1"] {
             assert!(is_meant("web:1", wanted), "{wanted}");
             assert!(!is_meant("other:2", wanted), "{wanted}");

@@ -1,5 +1,7 @@
 //! Questions about placement: answered as the passes would decide, and nothing is written.
 
+use tokio_util::sync::CancellationToken;
+
 use super::services::{make, spec, update_of};
 use super::*;
 use crate::reconcile;
@@ -53,7 +55,16 @@ fn places(answer: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
 
 /// As time goes by in the real swarm.
 pub async fn live(context: &ControlContext) {
-    assert!(reconcile::simulate(&context.store, context.clock.now_nanos()).await.unwrap());
+    let (now, cancel) = (context.clock.now_nanos(), CancellationToken::new());
+    assert!(reconcile::simulate(&context.store, now, &cancel).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_cancelled_simulation_stops_before_it_comes_to_rest() {
+    let (store, cancel) = (swarm_raft_store::Store::standalone(), CancellationToken::new());
+    assert!(reconcile::simulate(&store, 0, &cancel).await.unwrap());
+    cancel.cancel();
+    assert!(!reconcile::simulate(&store, 0, &cancel).await.unwrap());
 }
 
 #[tokio::test]

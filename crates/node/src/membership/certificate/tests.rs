@@ -12,8 +12,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 
 use super::*;
+use crate::server::cluster_port::ClusterPort;
 use crate::server::router::{ManagerRoutes, Router};
-use crate::server::serve_tls;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -64,7 +64,10 @@ async fn cluster(age: Duration) -> Cluster {
     manager_routes.set(manager.routes());
     let router = Router::new(Routes::default(), &[], manager_routes);
     let cancel = CancellationToken::new();
-    tokio::spawn(serve_tls(listener, credentials.clone(), router, cancel.clone()));
+    let budgets = swarm_budget::Budgets::on(tokio::runtime::Handle::current());
+    let session = tokio::sync::watch::channel(Default::default()).1;
+    let port = ClusterPort::new(credentials.clone(), router, budgets, session, cancel.clone());
+    tokio::spawn(port.serve(listener));
     let _serving = cancel.drop_guard();
     Cluster { manager, credentials, root, addr, dir, _serving }
 }

@@ -1,7 +1,6 @@
-//! Limits on how many connections there are: in all, and for each key, which is where a connection comes from.
+//! Connection limits: in total, and for each key, which identifies the caller.
 //!
-//! Idle connections keep nobody out: when the limit is reached, a newcomer gets the permit of an old connection that has
-//! not asked for anything yet, or whose questions were answered.
+//! Idle connections never lock a caller out: at the limit, a new connection evicts one that has no request in progress.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -12,12 +11,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::exceeded::{Rejections, Resource};
+
 /// Hands out permits. Clones share them.
 #[derive(Clone)]
 pub struct ConnectionLimit<K> {
     held: Arc<Mutex<Held<K>>>,
     max: usize,
     max_per_key: usize,
+    /// Label of this limit in the metric.
+    class: &'static str,
+    rejections: Rejections,
 }
 
 /// The permits that are held now.
@@ -58,6 +62,7 @@ impl Activity {
         !self.is_busy.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the connection has sent a request.
     pub fn has_requested(&self) -> bool {
         self.has_requested.load(Ordering::Relaxed)
     }
@@ -68,25 +73,60 @@ pub struct Permit<K: Hash + Eq> {
     held: Arc<Mutex<Held<K>>>,
     key: K,
     number: u64,
+    /// State of the connection.
     pub activity: Activity,
 }
 
 impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
-    pub fn new(max: usize, max_per_key: usize) -> Self {
+    pub(crate) fn new(max: usize, max_per_key: usize) -> Self {
         let held = Held { count: 0, next_number: 0, by_key: HashMap::new() };
-        Self { held: Arc::new(Mutex::new(held)), max, max_per_key }
+        Self {
+            held: Arc::new(Mutex::new(held)),
+            max,
+            max_per_key,
+            class: "",
+            rejections: Rejections::default(),
+        }
+    }
+
+    pub(crate) fn counted(self, class: &'static str, rejections: Rejections) -> Self {
+        Self { class, rejections, ..self }
     }
 
     /// Returns a free permit, or that of an idle connection, which ends: one of the same key if the key is at its limit,
     /// else one of the key with the most connections. `None` if no connection is idle.
     pub fn acquire(&self, key: K) -> Option<Permit<K>> {
+        self.acquire_up_to(key, self.max_per_key)
+    }
+
+    /// Like [`ConnectionLimit::acquire`], with another limit for this key.
+    pub fn acquire_up_to(&self, key: K, max_per_key: usize) -> Option<Permit<K>> {
         let mut held = self.held.lock();
-        if held.by_key.get(&key).map_or(0, BTreeMap::len) >= self.max_per_key {
+        if held.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
+            self.rejections.count(self.class, Resource::Connections);
             held.evict_oldest(&key, Activity::is_idle)?;
         } else if held.count >= self.max {
+            self.rejections.count(self.class, Resource::Connections);
             let largest = held.largest_with_idle()?;
             held.evict_oldest(&largest, Activity::is_idle)?;
         }
+        Some(self.permit(&mut held, key))
+    }
+
+    /// For unauthenticated callers, who can make their connections look busy. When all permits are held, the key with the most
+    /// connections loses its oldest, busy or not. A key with a single connection is therefore evicted last.
+    pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
+        let mut held = self.held.lock();
+        let own = held.by_key.get(&key).map_or(0, BTreeMap::len);
+        if held.count < self.max || own >= self.max_per_key {
+            drop(held);
+            return self.acquire(key);
+        }
+        self.rejections.count(self.class, Resource::Connections);
+        let by_size = held.by_key.iter();
+        let largest = by_size.max_by_key(|(_, all)| (all.len(), Reverse(all.keys().next())));
+        let largest = largest?.0.clone();
+        held.evict_oldest(&largest, |_| true)?;
         Some(self.permit(&mut held, key))
     }
 
@@ -201,6 +241,21 @@ mod tests {
         assert_eq!(viewers.each_ref().map(stays), [false, true, true, false, true, true]);
         assert!(["a", "b", "c"].into_iter().all(|key| busy(key).is_none()), "each has two");
         assert!(admin.iter().all(stays));
+    }
+
+    #[test]
+    fn busy_unauthenticated_connections_do_not_evict_a_new_address() {
+        let limit = ConnectionLimit::new(4, 3);
+        let busy = |key| {
+            let permit = limit.acquire_unauthenticated(key).unwrap();
+            permit.activity.note_request();
+            permit
+        };
+        let _flood = ["a", "a", "b", "b"].map(busy);
+        let joiner = limit.acquire_unauthenticated("joiner").unwrap();
+        let _more = ["a", "b", "a", "b", "a", "b"].map(busy);
+        assert!(stays(&joiner));
+        assert_eq!(limit.rejections.read(), [("", Resource::Connections, 7)]);
     }
 
     #[test]

@@ -1,0 +1,267 @@
+//! Usage counters of callers. All listeners of a node share them, so more connections or another port give a caller nothing more.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::Hash;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::caller::Caller;
+use crate::connections::ConnectionLimit;
+use crate::cpu::CpuBucket;
+use crate::exceeded::{Exceeded, Rejections, Resource};
+use crate::runtimes::{Handles, Runtimes};
+use crate::tier::{Limits, Pool, SHARED_BYTES, SHARED_REQUESTS, SharedLimit, Tier};
+
+/// Tasks of one CPU-limited caller that may be runnable at the same time.
+const RUNNABLE_TASKS: usize = 2;
+/// Unused accounts are removed when the table has doubled, but not below this size.
+const MIN_SWEEP_SIZE: usize = 256;
+
+type Counter = Arc<AtomicUsize>;
+
+/// The accounts of all callers of a node. Clones share them.
+#[derive(Clone)]
+pub struct Budgets(Arc<Registry>);
+
+struct Registry {
+    handles: Handles,
+    table: Mutex<Table>,
+    anonymous: Usage,
+    visitors: Usage,
+    rejections: Rejections,
+}
+
+#[derive(Default)]
+struct Table {
+    accounts: HashMap<Caller, Arc<State>>,
+    sweep_at: usize,
+}
+
+#[derive(Default)]
+struct Usage {
+    requests: Counter,
+    request_bytes: Counter,
+}
+
+struct State {
+    caller: Caller,
+    usage: Usage,
+    response_bytes: Counter,
+    cpu: Option<Mutex<CpuBucket>>,
+    run_slots: Arc<Semaphore>,
+}
+
+impl Budgets {
+    /// Runs API work on `runtimes` and the requests of nodes on `cluster`.
+    pub fn new(runtimes: &Runtimes, cluster: Handle) -> Self {
+        Self::with_handles(runtimes.handles(cluster))
+    }
+
+    /// Runs all work on one runtime, for tests.
+    pub fn on(runtime: Handle) -> Self {
+        Self::with_handles(Handles::single(runtime))
+    }
+
+    fn with_handles(handles: Handles) -> Self {
+        let (table, anonymous, visitors, rejections) = Default::default();
+        Self(Arc::new(Registry { handles, table, anonymous, visitors, rejections }))
+    }
+
+    /// Returns the account of `caller`, creating it if necessary.
+    pub fn account(&self, caller: Caller) -> Account {
+        let (mut table, now) = (self.0.table.lock(), Instant::now());
+        if table.accounts.len() >= table.sweep_at {
+            // An account that has used CPU time is kept: reconnecting must not refill it.
+            let is_full = |cpu: &Mutex<CpuBucket>| cpu.lock().is_full(now);
+            table.accounts.retain(|_, state| {
+                Arc::strong_count(state) > 1 || !state.cpu.as_ref().is_none_or(is_full)
+            });
+            table.sweep_at = (table.accounts.len() * 2).max(MIN_SWEEP_SIZE);
+        }
+        let state = table.accounts.entry(caller).or_insert_with_key(|caller| {
+            let Limits { cpu_percent, cpu_burst, .. } = caller.tier.limits();
+            Arc::new(State {
+                caller: caller.clone(),
+                usage: Usage::default(),
+                response_bytes: Counter::default(),
+                cpu: cpu_percent.map(|percent| Mutex::new(CpuBucket::new(percent, cpu_burst, now))),
+                run_slots: Arc::new(Semaphore::new(RUNNABLE_TASKS)),
+            })
+        });
+        Account { state: state.clone(), budgets: self.clone() }
+    }
+
+    /// Creates a connection limit whose rejections and evictions are counted under `class`.
+    pub fn connection_limit<K: Hash + Eq + Clone>(
+        &self,
+        class: &'static str,
+        max: usize,
+        max_per_key: usize,
+    ) -> ConnectionLimit<K> {
+        ConnectionLimit::new(max, max_per_key).counted(class, self.0.rejections.clone())
+    }
+
+    /// Returns the runtime of a pool.
+    pub fn runtime(&self, pool: Pool) -> &Handle {
+        self.0.handles.get(pool)
+    }
+
+    /// Returns the counters for the metric.
+    pub fn rejections(&self) -> &Rejections {
+        &self.0.rejections
+    }
+
+    #[cfg(test)]
+    pub(crate) fn account_count(&self) -> usize {
+        self.0.table.lock().accounts.len()
+    }
+}
+
+/// The budget of one caller. Clones share it.
+#[derive(Clone)]
+pub struct Account {
+    state: Arc<State>,
+    budgets: Budgets,
+}
+
+impl Account {
+    /// Returns the owner.
+    pub fn caller(&self) -> &Caller {
+        &self.state.caller
+    }
+
+    /// Returns the limits of the owner's tier.
+    pub fn limits(&self) -> Limits {
+        self.caller().tier.limits()
+    }
+
+    /// Returns the registry that this account belongs to.
+    pub fn budgets(&self) -> &Budgets {
+        &self.budgets
+    }
+
+    /// Admits one request, which counts until the result is dropped.
+    pub(crate) fn admit(&self) -> Result<Reservation, Exceeded> {
+        let is_empty = |cpu: &Mutex<CpuBucket>| cpu.lock().is_empty(Instant::now());
+        if self.caller().tier.rejects_on_cpu() && self.state.cpu.as_ref().is_some_and(is_empty) {
+            let percent = self.limits().cpu_percent.unwrap_or_default();
+            let limit = format!("at most {percent}% of one CPU core; retry later");
+            return Err(self.exceeded(Resource::Cpu, limit));
+        }
+        self.check_unread_responses()?;
+        let max = self.limits().requests;
+        self.take(|usage| &usage.requests, 1, max, SHARED_REQUESTS).map_err(|scope| {
+            self.exceeded(Resource::Requests, format!("at most {scope} concurrent requests"))
+        })
+    }
+
+    /// Reserves memory that is held for a request, until the result is dropped.
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, Exceeded> {
+        let max = self.limits().request_bytes;
+        self.take(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES).map_err(|scope| {
+            let limit = format!("at most {scope} bytes for requests in progress");
+            self.exceeded(Resource::RequestBytes, limit)
+        })
+    }
+
+    /// Counts a part of a response until the caller has read it. Fails only if earlier parts have used up the budget, so a
+    /// single response can have any size.
+    pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, Exceeded> {
+        self.check_unread_responses()?;
+        self.state.response_bytes.fetch_add(bytes, Relaxed);
+        let own = self.state.response_bytes.clone();
+        Ok(Reservation { _account: self.clone(), own, shared: None, amount: bytes })
+    }
+
+    fn check_unread_responses(&self) -> Result<(), Exceeded> {
+        let max = self.limits().response_bytes;
+        if self.state.response_bytes.load(Relaxed) <= max {
+            return Ok(());
+        }
+        let limit = format!("at most {max} bytes of unread responses");
+        Err(self.exceeded(Resource::ResponseBytes, limit))
+    }
+
+    /// Adds `amount` to the caller's counter and its tier's. The error is the limit that applies to the caller now.
+    fn take(
+        &self,
+        counter: fn(&Usage) -> &Counter,
+        amount: usize,
+        max: usize,
+        shared_limit: SharedLimit,
+    ) -> Result<Reservation, usize> {
+        let shared = match self.caller().tier {
+            Tier::Anonymous => Some(counter(&self.budgets.0.anonymous).clone()),
+            Tier::Visitor => Some(counter(&self.budgets.0.visitors).clone()),
+            _ => None,
+        };
+        let own = counter(&self.state.usage).clone();
+        let add = |counter: &Counter| counter.fetch_add(amount, Relaxed).saturating_add(amount);
+        let (used, used_by_all) = (add(&own), shared.as_ref().map_or(0, add));
+        // Dropping it undoes the additions.
+        let reservation = Reservation { _account: self.clone(), own, shared, amount };
+        let max = if used_by_all > shared_limit.total { shared_limit.guaranteed } else { max };
+        if used <= max { Ok(reservation) } else { Err(max) }
+    }
+
+    /// Creates the error and counts it.
+    pub(crate) fn exceeded(&self, resource: Resource, limit: String) -> Exceeded {
+        self.budgets.0.rejections.count(self.caller().tier.name(), resource);
+        Exceeded { caller: self.caller().to_string(), resource, limit }
+    }
+
+    pub(crate) fn charge(&self, used: Duration) {
+        if let Some(cpu) = &self.state.cpu {
+            cpu.lock().charge(used, Instant::now());
+        }
+    }
+
+    /// Returns how long the caller's tasks must pause to stay within the CPU budget.
+    pub(crate) fn pause(&self) -> Option<Duration> {
+        self.state.cpu.as_ref()?.lock().pause(Instant::now())
+    }
+
+    /// Returns the semaphore that limits runnable tasks; `None` if CPU time is not limited.
+    pub(crate) fn run_slots(&self) -> Option<&Arc<Semaphore>> {
+        self.state.cpu.as_ref().map(|_| &self.state.run_slots)
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Account").field(self.caller()).finish()
+    }
+}
+
+/// A part of a budget. Dropping it releases that part.
+#[derive(Debug)]
+pub struct Reservation {
+    /// Keeps the account in the table.
+    _account: Account,
+    own: Counter,
+    shared: Option<Counter>,
+    amount: usize,
+}
+
+impl Reservation {
+    /// Takes over another reservation of the same account and resource.
+    pub(crate) fn merge(&mut self, mut other: Self) {
+        self.amount += std::mem::take(&mut other.amount);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.own.fetch_sub(self.amount, Relaxed);
+        if let Some(shared) = &self.shared {
+            shared.fetch_sub(self.amount, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The identity that a budget belongs to, and how a manager passes it on with a forwarded request.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use http::{HeaderMap, HeaderValue};
+
+use crate::tier::Tier;
+
+/// Names the original caller of a forwarded request. Only current managers are trusted to set it.
+pub const CALLER_HEADER: &str = "swarm-budget-caller";
+/// Bits of an IPv6 address that identify a host within its network.
+const IPV6_HOST_BITS: u32 = 64;
+
+/// Returns the key by which an address is counted: one host can use every address of its IPv6 network.
+pub fn origin(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(v6) => IpAddr::V6(((u128::from(v6) >> IPV6_HOST_BITS) << IPV6_HOST_BITS).into()),
+        v4 @ IpAddr::V4(_) => v4,
+    }
+}
+
+/// The owner of a budget. Equal values share one.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Caller {
+    /// Selects the limits.
+    pub tier: Tier,
+    /// Appears in error messages, for example `client ci`.
+    pub name: String,
+}
+
+impl Caller {
+    /// Creates a caller.
+    pub fn new(tier: Tier, name: impl Into<String>) -> Self {
+        Self { tier, name: name.into() }
+    }
+
+    /// Creates a caller that is known only by its address.
+    pub fn address(tier: Tier, address: IpAddr) -> Self {
+        Self::new(tier, format!("address {}", origin(address)))
+    }
+
+    /// Sets [`CALLER_HEADER`] in a request that is forwarded for this caller.
+    pub fn write_header(&self, headers: &mut HeaderMap) {
+        let name = self.name.escape_default();
+        // Escaping leaves only printable ASCII, which is always a valid value.
+        if let Ok(value) = HeaderValue::try_from(format!("{} {name}", self.tier.name())) {
+            headers.insert(CALLER_HEADER, value);
+        }
+    }
+
+    /// Parses [`CALLER_HEADER`] of a request from manager `node_id`. Names such as that of a socket are unique only per node,
+    /// so the result includes the manager.
+    pub fn from_header(value: &HeaderValue, node_id: &str) -> Option<Self> {
+        let (tier, name) = value.to_str().ok()?.split_once(' ')?;
+        let tier = Tier::ALL.into_iter().find(|known| known.name() == tier)?;
+        Some(Self::new(tier, format!("{name} via node {node_id}")))
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_network_is_one_origin() {
+        let origin = |text: &str| origin(text.parse().unwrap()).to_string();
+        assert_eq!(origin("2001:db8:1:2:3:4:5:6"), "2001:db8:1:2::");
+        assert_eq!(origin("::ffff:10.0.0.7"), "10.0.0.7");
+    }
+
+    #[test]
+    fn a_forwarded_caller_keeps_its_tier() {
+        for tier in Tier::ALL {
+            let mut headers = HeaderMap::new();
+            Caller::new(tier, "client ci").write_header(&mut headers);
+            let parsed = Caller::from_header(&headers[CALLER_HEADER], "m1");
+            assert_eq!(parsed, Some(Caller::new(tier, "client ci via node m1")));
+        }
+        assert_eq!(Caller::from_header(&HeaderValue::from_static("root x"), "m1"), None);
+    }
+}

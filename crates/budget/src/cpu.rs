@@ -1,0 +1,75 @@
+//! A token bucket of CPU time. Work is charged after it has run, so the balance can become negative. Pure: the time is passed in.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Debt at which throttling starts, in seconds. Rejections start earlier, so the caller sees the error promptly.
+const THROTTLE_DEBT: f64 = 0.25;
+/// Longest pause before one poll, in seconds: a throttled connection must still answer keepalive pings.
+const MAX_PAUSE: f64 = 1.0;
+
+/// The CPU time of one caller. All amounts are seconds.
+#[derive(Debug)]
+pub struct CpuBucket {
+    balance: f64,
+    updated: Instant,
+    /// Seconds of CPU time earned per second.
+    rate: f64,
+    /// Limit of both credit and debt.
+    burst: f64,
+}
+
+impl CpuBucket {
+    /// Creates a full bucket.
+    pub fn new(percent: u32, burst: Duration, now: Instant) -> Self {
+        let burst = burst.as_secs_f64();
+        Self { balance: burst, updated: now, rate: f64::from(percent) / 100.0, burst }
+    }
+
+    fn balance(&self, now: Instant) -> f64 {
+        let earned = now.saturating_duration_since(self.updated).as_secs_f64() * self.rate;
+        (self.balance + earned).min(self.burst)
+    }
+
+    /// Subtracts CPU time that was used.
+    pub fn charge(&mut self, used: Duration, now: Instant) {
+        self.balance = (self.balance(now) - used.as_secs_f64()).max(-self.burst);
+        self.updated = now;
+    }
+
+    pub fn is_empty(&self, now: Instant) -> bool {
+        self.balance(now) < 0.0
+    }
+
+    pub fn is_full(&self, now: Instant) -> bool {
+        self.balance(now) >= self.burst
+    }
+
+    /// Returns how long work in progress must pause, if at all.
+    pub fn pause(&self, now: Instant) -> Option<Duration> {
+        let excess = -self.balance(now) - THROTTLE_DEBT;
+        (excess > 0.0).then(|| Duration::from_secs_f64((excess / self.rate).min(MAX_PAUSE)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_rejects_first_then_throttles_and_refills_at_its_rate() {
+        let (start, millis) = (Instant::now(), Duration::from_millis);
+        let mut bucket = CpuBucket::new(50, millis(2000), start);
+        bucket.charge(millis(2000), start);
+        assert!(!bucket.is_empty(start));
+        bucket.charge(millis(125), start);
+        assert!(bucket.is_empty(start) && bucket.pause(start).is_none());
+        bucket.charge(millis(375), start);
+        assert_eq!(bucket.pause(start), Some(millis(500)));
+        assert!(bucket.is_empty(start + millis(999)) && !bucket.is_empty(start + millis(1000)));
+        bucket.charge(millis(3_600_000), start);
+        assert_eq!(bucket.pause(start), Some(millis(1000)));
+        assert!(bucket.is_full(start + millis(8000)), "debt is limited to one burst");
+    }
+}

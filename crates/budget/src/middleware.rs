@@ -1,0 +1,68 @@
+//! The budget check for one request, the same for gRPC and HTTP. A request counts from its headers to the end of its response.
+
+mod request;
+mod response;
+
+use std::sync::Arc;
+
+use http::{Request, Response};
+use parking_lot::Mutex;
+
+pub use self::request::RequestBody;
+pub use self::response::ResponseBody;
+use crate::account::{Account, Reservation};
+use crate::exceeded::Exceeded;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// How a body is divided into messages, and how errors are reported in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// Length-prefixed messages. Only the latest message of a stream counts.
+    Grpc,
+    /// One message.
+    Http,
+}
+
+/// An admitted request. Its two bodies share it; it is released when both are dropped.
+struct Admitted {
+    account: Account,
+    protocol: Protocol,
+    _slot: Reservation,
+    /// Memory for the request's message, which the handler keeps in decoded form.
+    message: Mutex<Option<Reservation>>,
+    /// Why the request body was cut off.
+    error: Mutex<Option<Exceeded>>,
+}
+
+impl Account {
+    /// Passes `request` to `handler` within this caller's budget.
+    ///
+    /// # Errors
+    /// If the request is not admitted, or its body exceeds the budget before the handler responds.
+    pub async fn serve<B, R, F>(
+        self,
+        protocol: Protocol,
+        request: Request<B>,
+        handler: impl FnOnce(Request<RequestBody<B>>) -> F,
+    ) -> Result<Response<ResponseBody<R>>, Exceeded>
+    where
+        F: Future<Output = Response<R>>,
+    {
+        let admitted = Arc::new(Admitted {
+            _slot: self.admit()?,
+            account: self.clone(),
+            protocol,
+            message: Mutex::default(),
+            error: Mutex::default(),
+        });
+        let request = request.map(|body| RequestBody::new(body, admitted.clone()));
+        let response = self.scope(self.enter(|| Box::pin(handler(request)))).await;
+        let error = admitted.error.lock().take();
+        match error {
+            // The handler would report it as a malformed request.
+            Some(exceeded) => Err(exceeded),
+            None => Ok(response.map(|body| ResponseBody::new(body, admitted))),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! A request body that reserves memory before the handler can buffer it, and fails if it is too large or too slow.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use tokio::time::{Sleep, sleep};
+use tonic::Status;
+
+use super::{Admitted, BoxError, Protocol};
+use crate::exceeded::{Exceeded, Resource};
+
+/// Bytes before each gRPC message: a compression flag and a big-endian length.
+const PREFIX_LEN: usize = 5;
+
+/// The body that a handler reads.
+pub struct RequestBody<B> {
+    inner: B,
+    admitted: Arc<Admitted>,
+    deadline: Option<Pin<Box<Sleep>>>,
+    /// For gRPC, the incomplete prefix of the next message.
+    prefix: Vec<u8>,
+    /// For gRPC, bytes of the current message that have not arrived.
+    missing: usize,
+    /// For HTTP, bytes that have been reserved.
+    reserved: usize,
+}
+
+impl<B> RequestBody<B> {
+    pub(super) fn new(inner: B, admitted: Arc<Admitted>) -> Self {
+        let deadline = admitted.account.limits().body_timeout.map(|time| Box::pin(sleep(time)));
+        Self { inner, admitted, deadline, prefix: Vec::new(), missing: 0, reserved: 0 }
+    }
+
+    /// Reserves the announced length of each message: the decoder allocates it as soon as it sees the prefix.
+    fn count_grpc(&mut self, mut data: &[u8]) -> Result<(), Exceeded> {
+        let mut largest = None;
+        while !data.is_empty() {
+            let skipped = self.missing.min(data.len());
+            self.missing -= skipped;
+            data = &data[skipped..];
+            let (part, rest) = data.split_at((PREFIX_LEN - self.prefix.len()).min(data.len()));
+            self.prefix.extend_from_slice(part);
+            data = rest;
+            if let [_, a, b, c, d] = self.prefix[..] {
+                self.prefix.clear();
+                self.missing = u32::from_be_bytes([a, b, c, d]) as usize;
+                largest = largest.max(Some(self.missing));
+            }
+        }
+        let Some(length) = largest else { return Ok(()) };
+        if length > self.admitted.account.limits().message_bytes {
+            return Err(self.too_large());
+        }
+        let mut message = self.admitted.message.lock();
+        *message = None;
+        *message = Some(self.admitted.account.reserve(length)?);
+        Ok(())
+    }
+
+    /// Reserves bytes as they arrive, up to the largest body that a handler buffers.
+    fn count_http(&mut self, length: usize) -> Result<(), Exceeded> {
+        let account = &self.admitted.account;
+        let allowed = account.limits().message_bytes - self.reserved;
+        if length > allowed && !account.caller().tier.may_upload() {
+            return Err(self.too_large());
+        }
+        let more = account.reserve(length.min(allowed))?;
+        self.reserved += length.min(allowed);
+        match &mut *self.admitted.message.lock() {
+            Some(reservation) => reservation.merge(more),
+            none => *none = Some(more),
+        }
+        Ok(())
+    }
+
+    fn too_large(&self) -> Exceeded {
+        let account = &self.admitted.account;
+        let limit = format!("at most {} bytes per message", account.limits().message_bytes);
+        account.exceeded(Resource::MessageSize, limit)
+    }
+
+    fn too_slow(&self) -> Exceeded {
+        let account = &self.admitted.account;
+        let seconds = account.limits().body_timeout.unwrap_or_default().as_secs();
+        account.exceeded(Resource::BodyTime, format!("at most {seconds} s to send a request"))
+    }
+
+    fn fail(&self, exceeded: Exceeded) -> BoxError {
+        *self.admitted.error.lock() = Some(exceeded.clone());
+        match self.admitted.protocol {
+            Protocol::Grpc => Box::new(Status::from(exceeded)),
+            Protocol::Http => Box::new(exceeded),
+        }
+    }
+}
+
+impl<B> Body for RequestBody<B>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
+{
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let frame = match Pin::new(&mut self.inner).poll_frame(cx) {
+            Poll::Ready(Some(Ok(frame))) => frame,
+            Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(error.into()))),
+            Poll::Ready(None) => return Poll::Ready(None),
+            Poll::Pending => {
+                let Some(deadline) = &mut self.deadline else { return Poll::Pending };
+                ready!(deadline.as_mut().poll(cx));
+                return Poll::Ready(Some(Err(self.fail(self.too_slow()))));
+            }
+        };
+        let counted = match (frame.data_ref(), self.admitted.protocol) {
+            (Some(data), Protocol::Grpc) => self.count_grpc(data),
+            (Some(data), Protocol::Http) => self.count_http(data.len()),
+            (None, _) => Ok(()),
+        };
+        Poll::Ready(Some(counted.map(|()| frame).map_err(|exceeded| self.fail(exceeded))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}

@@ -1,0 +1,101 @@
+//! A response body that keeps its request counted, and counts the bytes that a slow reader leaves in memory.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes};
+use http::HeaderMap;
+use http_body::{Body, Frame, SizeHint};
+use tonic::Status;
+
+use super::{Admitted, BoxError, Protocol};
+use crate::account::Reservation;
+use crate::exceeded::Exceeded;
+
+/// Most bytes passed to the connection at a time. The rest stays here, where it is counted.
+const PIECE: usize = 16 << 10;
+
+/// The body that is sent to the caller.
+pub struct ResponseBody<B> {
+    inner: B,
+    admitted: Arc<Admitted>,
+    unsent: Option<(Bytes, Reservation)>,
+    has_failed: bool,
+}
+
+impl<B> ResponseBody<B> {
+    pub(super) fn new(inner: B, admitted: Arc<Admitted>) -> Self {
+        Self { inner, admitted, unsent: None, has_failed: false }
+    }
+
+    fn next_piece(&mut self) -> Option<Frame<Bytes>> {
+        let (data, _) = self.unsent.as_mut()?;
+        // A slice would keep the whole allocation alive after its reservation is released.
+        let piece = Bytes::copy_from_slice(&data[..data.len().min(PIECE)]);
+        data.advance(piece.len());
+        if data.is_empty() {
+            self.unsent = None;
+        }
+        Some(Frame::data(piece))
+    }
+
+    /// Reports the error in gRPC trailers. HTTP can only abort the response.
+    fn fail(&mut self, exceeded: Exceeded) -> Result<Frame<Bytes>, BoxError> {
+        self.has_failed = true;
+        if self.admitted.protocol == Protocol::Http {
+            return Err(exceeded.into());
+        }
+        let mut trailers = HeaderMap::new();
+        Status::from(exceeded).add_header(&mut trailers)?;
+        Ok(Frame::trailers(trailers))
+    }
+}
+
+impl<B> Body for ResponseBody<B>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
+{
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = self.get_mut();
+        if this.has_failed {
+            return Poll::Ready(None);
+        }
+        if let Some(piece) = this.next_piece() {
+            return Poll::Ready(Some(Ok(piece)));
+        }
+        let account = &this.admitted.account;
+        let frame = match ready!(account.enter(|| Pin::new(&mut this.inner).poll_frame(cx))) {
+            Some(Ok(frame)) => frame,
+            Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
+            None => return Poll::Ready(None),
+        };
+        let is_limited = account.limits().response_bytes < usize::MAX;
+        let Some(data) = frame.data_ref().filter(|data| is_limited && data.len() > PIECE) else {
+            return Poll::Ready(Some(Ok(frame)));
+        };
+        match account.reserve_response(data.len()) {
+            Ok(reservation) => this.unsent = Some((data.clone(), reservation)),
+            Err(exceeded) => return Poll::Ready(Some(this.fail(exceeded))),
+        }
+        Poll::Ready(this.next_piece().map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_failed || (self.unsent.is_none() && self.inner.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let unsent = self.unsent.as_ref().map_or(0, |(data, _)| data.len() as u64);
+        match self.inner.size_hint().exact() {
+            Some(rest) => SizeHint::with_exact(rest + unsent),
+            None => SizeHint::default(),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Runs a caller's tasks on the pool of its tier, charges their CPU time, and schedules callers fairly.
+//!
+//! While a task is polled, [`current`] returns its account. Code deep inside a handler, including in-process gRPC calls, uses
+//! that to attribute memory, new tasks and forwarded requests to the caller.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
+use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::account::{Account, Reservation};
+use crate::exceeded::Exceeded;
+
+thread_local! {
+    static CURRENT: RefCell<Option<Account>> = const { RefCell::new(None) };
+    /// CPU time of this thread that has been charged to an account. An outer scope subtracts what inner scopes have charged.
+    static CHARGED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Returns the account of the caller whose work runs now; `None` for the daemon's own work.
+pub fn current() -> Option<Account> {
+    CURRENT.with_borrow(Clone::clone)
+}
+
+/// Reserves memory in the budget of the current caller, if there is one.
+pub fn reserve(bytes: usize) -> Result<Option<Reservation>, Exceeded> {
+    current().map(|account| account.reserve(bytes)).transpose()
+}
+
+/// Like [`tokio::spawn`], but the task belongs to the current caller.
+pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    match current() {
+        Some(account) => account.spawn(future),
+        None => tokio::spawn(future),
+    }
+}
+
+/// Like [`tokio::task::spawn_blocking`], but the CPU time is charged to the current caller.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    let account = current();
+    tokio::task::spawn_blocking(move || match account {
+        Some(account) => account.enter(work),
+        None => work(),
+    })
+}
+
+impl Account {
+    /// Spawns a task of this caller.
+    pub fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let runtime = self.budgets().runtime(self.caller().tier.pool());
+        runtime.spawn(self.clone().schedule(Box::pin(future)))
+    }
+
+    /// Runs `future` as a task of this caller and aborts it when the result is dropped. Returns `None` if the task panicked or
+    /// its runtime is shutting down.
+    pub fn run<F>(&self, future: F) -> impl Future<Output = Option<F::Output>> + Send + use<F>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let task = AbortOnDropHandle::new(self.spawn(future));
+        async move { task.await.ok() }
+    }
+
+    /// Polls `future` in the surrounding task, but as work of this caller.
+    pub(crate) async fn scope<F: Future>(&self, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await
+    }
+
+    /// Runs `work` as work of this caller.
+    pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        let start = self.run_slots().map(|_| uncharged_cpu_time());
+        let _scope = Scope { account: self, outer: CURRENT.replace(Some(self.clone())), start };
+        work()
+    }
+
+    /// Drives the future of a task. Each poll needs one of the caller's few run slots, so the runtime's queue alternates between
+    /// callers no matter how many tasks each has. A slot is never held while the future waits.
+    async fn schedule<F: Future>(self, mut future: Pin<Box<F>>) -> F::Output {
+        let Some(slots) = self.run_slots() else { return self.scope(future).await };
+        loop {
+            // The semaphore is never closed.
+            let slot = slots.acquire().await;
+            match self.pause() {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => suspend(true).await,
+            }
+            let polled = poll_fn(|cx| Poll::Ready(self.enter(|| future.as_mut().poll(cx)))).await;
+            drop(slot);
+            match polled {
+                Poll::Ready(output) => return output,
+                // The future has registered this task's waker.
+                Poll::Pending => suspend(false).await,
+            }
+        }
+    }
+}
+
+/// Returns `Pending` once. With `requeue` the task goes to the end of the run queue; without, it waits for its waker.
+async fn suspend(requeue: bool) {
+    let mut is_resumed = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut is_resumed, true) {
+            return Poll::Ready(());
+        }
+        if requeue {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Charges the CPU time and restores the outer account when dropped, also after a panic.
+struct Scope<'a> {
+    account: &'a Account,
+    outer: Option<Account>,
+    start: Option<Duration>,
+}
+
+impl Drop for Scope<'_> {
+    fn drop(&mut self) {
+        CURRENT.set(self.outer.take());
+        if let Some(start) = self.start {
+            let used = uncharged_cpu_time().saturating_sub(start);
+            CHARGED.set(CHARGED.get() + used);
+            self.account.charge(used);
+        }
+    }
+}
+
+/// Uses the thread's CPU clock: wall-clock time would charge callers for the load of the machine.
+fn uncharged_cpu_time() -> Duration {
+    let total = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Into::into);
+    total.saturating_sub(CHARGED.get())
+}

@@ -1,0 +1,132 @@
+//! Filter values that are patterns. They are compiled once per request, and their number, length and size are limited.
+
+use regex::bytes::{Regex, RegexBuilder};
+
+use super::Filters;
+use crate::error::{Error, Result};
+
+/// Most values of one filter that are expensive to match: regular expressions, globs and port ranges.
+const MAX_PATTERNS: usize = 64;
+/// Longest pattern in bytes. Names are shorter.
+const MAX_PATTERN_LEN: usize = 512;
+/// Most memory for one compiled expression, and for its cache, in bytes.
+const MAX_COMPILED_SIZE: usize = 64 << 10;
+
+/// Characters with a special meaning in a regular expression.
+const SPECIAL: [char; 14] = ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
+
+/// The compiled values of one filter. A text passes if it equals a value or contains a match.
+#[derive(Debug)]
+pub struct Patterns<'a> {
+    /// Values without special characters.
+    literals: Vec<&'a str>,
+    /// As in Docker, an invalid expression is no error: it only matches the identical text.
+    expressions: Vec<(&'a str, Option<Regex>)>,
+}
+
+impl Patterns<'_> {
+    /// Returns whether `text` passes. Every text passes a filter without values.
+    pub fn matches(&self, text: &str) -> bool {
+        let matches = |(value, regex): &(&str, Option<Regex>)| {
+            *value == text || regex.as_ref().is_some_and(|regex| regex.is_match(text.as_bytes()))
+        };
+        (self.literals.is_empty() && self.expressions.is_empty())
+            || self.literals.iter().any(|literal| text.contains(literal))
+            || self.expressions.iter().any(matches)
+    }
+}
+
+impl Filters {
+    /// Compiles the values of `key` as regular expressions. Fails with 400 if they exceed the limits.
+    pub fn patterns(&self, key: &str) -> Result<Patterns<'_>> {
+        let values = self.of(key).iter().map(String::as_str);
+        let (expressions, literals): (Vec<_>, _) =
+            values.partition(|value| value.contains(SPECIAL));
+        check_limits(key, &expressions)?;
+        let compiled = expressions.into_iter().map(|value| Ok((value, compile(key, value)?)));
+        Ok(Patterns { literals, expressions: compiled.collect::<Result<_>>()? })
+    }
+
+    /// Returns the values of `key` for a caller that compiles them itself. Fails with 400 if they exceed the limits.
+    pub fn limited(&self, key: &str) -> Result<&[String]> {
+        check_limits(key, self.of(key))?;
+        Ok(self.of(key))
+    }
+}
+
+fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
+    let longest = patterns.iter().map(|pattern| pattern.as_ref().len()).max().unwrap_or(0);
+    let problem = if patterns.len() > MAX_PATTERNS {
+        format!("{} patterns, at most {MAX_PATTERNS} are allowed", patterns.len())
+    } else if longest > MAX_PATTERN_LEN {
+        format!("a pattern has {longest} bytes, at most {MAX_PATTERN_LEN} are allowed")
+    } else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!("invalid filter '{key}': {problem}")))
+}
+
+/// Unicode is off: `\w` and `\d` are ASCII classes in Docker too, and case-folding a Unicode class takes milliseconds before
+/// any size limit applies.
+fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
+    let mut builder = RegexBuilder::new(pattern);
+    builder.unicode(false).size_limit(MAX_COMPILED_SIZE).dfa_size_limit(MAX_COMPILED_SIZE);
+    let problem = if needs_unicode(pattern) {
+        "Unicode classes and the flags u and x are not supported; use a class such as [a-z]"
+    } else {
+        match builder.build() {
+            Err(regex::Error::CompiledTooBig(_)) => "too complex; use smaller repetition counts",
+            compiled => return Ok(compiled.ok()),
+        }
+    };
+    Err(Error::invalid(format!("invalid filter '{key}={pattern}': {problem}")))
+}
+
+/// Whether the pattern has `\p`, `\P` or a flag group that turns Unicode on again.
+fn needs_unicode(pattern: &str) -> bool {
+    let has_flag = |group: &str| {
+        // Verbose mode (`x`) would allow whitespace inside the next flag group. Docker has neither flag.
+        let mut flags = group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-');
+        flags.any(|flag| matches!(flag, 'u' | 'x'))
+    };
+    pattern.contains("\\p") || pattern.contains("\\P") || pattern.split("(?").skip(1).any(has_flag)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn matches(values: &[&str], text: &str) -> Result<bool> {
+        let filters = Filters::parse(&json!({"name": values}).to_string())?;
+        Ok(filters.patterns("name")?.matches(text))
+    }
+
+    #[test]
+    fn names_match_literally_or_as_expressions() {
+        for value in ["^we.$", "e", r"(?i)^\w{1,64}B$", "^/?web$", "web|db", "^[a-z]{1,255}$"] {
+            assert_eq!(matches(&[value, "x"], "web"), Ok(true), "{value}");
+        }
+        assert_eq!(matches(&["^we$", "db"], "web"), Ok(false));
+        assert_eq!(matches(&["a(b"], "a(b"), Ok(true));
+        assert_eq!(matches(&[], "anything"), Ok(true));
+        assert_eq!(matches(&["db"; 1000], "web"), Ok(false), "literals are cheap");
+    }
+
+    #[test]
+    fn expensive_patterns_are_rejected() {
+        let long = ".".repeat(MAX_PATTERN_LEN + 1);
+        for (values, problem) in [
+            (&[r"\pL{150}"][..], "Unicode"),
+            (&[r"(?iu)[\x00-\x{10FFFF}]"], "Unicode"),
+            (&[r"(?x)( ?iu)\w"], "Unicode"),
+            (&["((a{100}){100}){100}"], "too complex"),
+            (&["a."; MAX_PATTERNS + 1], "65 patterns"),
+            (&[long.as_str()], "513 bytes"),
+        ] {
+            let error = matches(values, "web").unwrap_err();
+            assert!(error.status == 400 && error.message.contains(problem), "{error}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Selects the budget for a client, and for each request on the cluster port.
+
+use std::net::SocketAddr;
+
+use swarm_agent::session_state::SessionState;
+use swarm_api::{ApiClient, ClientRole, NodeRole};
+use swarm_budget::{CALLER_HEADER, Caller, Tier};
+use swarm_ca::Caller as Identity;
+use tonic::codegen::http::Request;
+
+/// Calls that keep a node's session alive.
+const SESSION_CALLS: &str = "/swarm.v1.Dispatcher/";
+
+/// Returns the budget owner for a client certificate. On a read-only port every role is read-only.
+pub fn of_client(client: &ApiClient, is_read_only_port: bool) -> Caller {
+    let tier = match client.role() {
+        ClientRole::Admin if !is_read_only_port => Tier::Admin,
+        ClientRole::Operator if !is_read_only_port => Tier::Operator,
+        _ => Tier::ReadOnly,
+    };
+    Caller::new(tier, format!("client {}", client.name))
+}
+
+/// Returns the budget owner for a connection on the cluster port.
+pub fn of_peer(identity: &Identity, remote: SocketAddr, session: &SessionState) -> Caller {
+    let Identity::Node { node_id, role, .. } = identity else {
+        return Caller::address(Tier::Anonymous, remote.ip());
+    };
+    // A demoted manager still has its certificate. Without a session the certificate is all there is.
+    let is_listed = session
+        .message
+        .as_ref()
+        .is_none_or(|message| message.managers.iter().any(|manager| manager.node_id == *node_id));
+    let tier = if *role == NodeRole::Manager && is_listed { Tier::Manager } else { Tier::Worker };
+    Caller::new(tier, format!("node {node_id}"))
+}
+
+/// The budget owner of a request on the cluster port.
+#[derive(Debug, PartialEq)]
+pub enum Owner {
+    /// The peer sent the request for itself.
+    Peer(Caller),
+    /// A manager forwarded the request for this caller.
+    Forwarded(Caller),
+}
+
+/// Returns the owner of `request`, which arrived from `peer`, and removes the header that names it.
+pub fn of_request<B>(identity: &Identity, peer: Caller, request: &mut Request<B>) -> Owner {
+    let header = request.headers_mut().remove(CALLER_HEADER);
+    let Identity::Node { node_id, .. } = identity else { return Owner::Peer(peer) };
+    let header = header.filter(|_| peer.tier == Tier::Manager);
+    if let Some(caller) = header.and_then(|header| Caller::from_header(&header, node_id)) {
+        return Owner::Forwarded(caller);
+    }
+    // Users can make a node open streams, for example for logs. Those must not use up the budget of its heartbeats.
+    if request.uri().path().starts_with(SESSION_CALLS) {
+        return Owner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
+    }
+    Owner::Peer(peer)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::SessionMessage;
+
+    use super::*;
+
+    /// The owner of a request from node `id` with a header that names a viewer. Only `m1` is a current manager.
+    fn owner(id: &str, role: Option<NodeRole>, path: &str) -> Owner {
+        let mut message = SessionMessage::default();
+        message.managers.push(Default::default());
+        message.managers[0].node_id = "m1".into();
+        let session = SessionState { message: Some(message.into()), ..SessionState::default() };
+        let node = |role| Identity::Node { node_id: id.into(), role, cluster_id: "c".into() };
+        let identity = role.map_or(Identity::Anonymous, node);
+        let mut request = Request::builder().uri(path).body(()).unwrap();
+        Caller::new(Tier::ReadOnly, "client v").write_header(request.headers_mut());
+        let peer = of_peer(&identity, "10.0.0.9:1".parse().unwrap(), &session);
+        let owner = of_request(&identity, peer, &mut request);
+        assert!(request.headers().is_empty());
+        owner
+    }
+
+    #[test]
+    fn only_a_current_manager_can_charge_a_request_to_another_caller() {
+        let (manager, worker) = (Some(NodeRole::Manager), Some(NodeRole::Worker));
+        let viewer = Caller::new(Tier::ReadOnly, "client v via node m1");
+        assert_eq!(owner("m1", manager, "/x"), Owner::Forwarded(viewer));
+        let peer = |tier, name: &str| Owner::Peer(Caller::new(tier, name));
+        assert_eq!(owner("demoted", manager, "/x"), peer(Tier::Worker, "node demoted"));
+        assert_eq!(owner("w1", worker, "/x"), peer(Tier::Worker, "node w1"));
+        assert_eq!(owner("", None, "/x"), peer(Tier::Anonymous, "address 10.0.0.9"));
+        let heartbeat = owner("w1", worker, "/swarm.v1.Dispatcher/Heartbeat");
+        assert_eq!(heartbeat, peer(Tier::Worker, "session of node w1"));
+    }
+}

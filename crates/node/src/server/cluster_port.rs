@@ -1,0 +1,136 @@
+//! The mTLS port for other nodes. Anyone can connect, because a joining node has no certificate yet. Handshakes and anonymous
+//! requests run on their own threads, so a flood of them does not delay heartbeats or Raft messages.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::Either;
+use parking_lot::Mutex;
+use swarm_agent::session_state::SessionState;
+use swarm_budget::{Budgets, Caller, Permit, Pool, Tier, origin};
+use swarm_ca::{Connection, Credentials};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+
+use super::ACCEPT_PAUSE;
+use super::callers::{self, Owner};
+use super::connection::{Admission, ConnectionInfo, LimitedConnection};
+use super::grpc::{self, Http2, Keepalive};
+use super::router::Router;
+
+/// Concurrent handshakes: enough for a cluster whose nodes all reconnect at once.
+const HANDSHAKES_MAX: usize = 512;
+/// Concurrent handshakes from one address.
+const HANDSHAKES_PER_ADDRESS: usize = 128;
+/// Streams to an unreachable node must fail within seconds.
+const KEEPALIVE: Keepalive =
+    Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(4) };
+
+/// The state that all connections of the port share.
+pub struct ClusterPort {
+    credentials: Credentials,
+    /// Routers are not `Sync`; the lock is held only to clone it.
+    router: Mutex<Router>,
+    budgets: Budgets,
+    admission: Admission,
+    /// Lists the current managers.
+    session: watch::Receiver<SessionState>,
+    cancel: CancellationToken,
+}
+
+impl ClusterPort {
+    pub fn new(
+        credentials: Credentials,
+        router: Router,
+        budgets: Budgets,
+        session: watch::Receiver<SessionState>,
+        cancel: CancellationToken,
+    ) -> Self {
+        let admission = Admission::new(&budgets);
+        Self { credentials, router: Mutex::new(router), budgets, admission, session, cancel }
+    }
+
+    /// Serves connections until cancelled, then waits for them to drain.
+    pub async fn serve(self, listener: TcpListener) {
+        let (port, connections) = (Arc::new(self), TaskTracker::new());
+        let handshakes =
+            port.budgets.connection_limit("handshake", HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS);
+        while let Some(accepted) = port.cancel.run_until_cancelled(listener.accept()).await {
+            match accepted {
+                Ok((tcp, remote)) => {
+                    let Some(permit) = handshakes.acquire(origin(remote.ip())) else { continue };
+                    connections.spawn(port.clone().connect(tcp, remote, permit));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "could not accept a connection from another node");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+        drop(listener);
+        connections.close();
+        connections.wait().await;
+    }
+
+    async fn connect(self: Arc<Self>, tcp: TcpStream, remote: SocketAddr, permit: Permit<IpAddr>) {
+        let handshake = self.cancel.run_until_cancelled(self.handshake(tcp, remote, permit));
+        let Some(connection) = handshake.await.flatten() else { return };
+        let info = connection.info().clone();
+        let evicted = info.evicted().clone();
+        let account = self.budgets.account(self.peer(&info));
+        let http2 = Http2 { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
+        let serving = http2.serve(connection, move |request| self.handle(&info, request));
+        // A throttled connection would notice its eviction late, and hold its memory until then.
+        evicted.run_until_cancelled(serving).await;
+    }
+
+    async fn handshake(
+        &self,
+        tcp: TcpStream,
+        remote: SocketAddr,
+        permit: Permit<IpAddr>,
+    ) -> Option<LimitedConnection> {
+        let _ = tcp.set_nodelay(true);
+        let credentials = self.credentials.clone();
+        let account = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
+        let handshake = account.run(async move { Connection::accept(&credentials, tcp).await });
+        // A client whose handshake is evicted retries.
+        let connection = permit.activity.evicted.run_until_cancelled(handshake).await??;
+        let connection = connection
+            .inspect_err(|error| tracing::debug!(%remote, %error, "a TLS handshake failed"));
+        let admitted = self.admission.admit(connection.ok()?, remote);
+        if admitted.is_none() {
+            tracing::debug!(%remote, "rejected a connection: too many are open");
+        }
+        admitted
+    }
+
+    fn peer(&self, info: &ConnectionInfo) -> Caller {
+        callers::of_peer(info.caller(), info.remote(), &self.session.borrow())
+    }
+
+    fn handle(
+        &self,
+        info: &ConnectionInfo,
+        mut request: Request<Body>,
+    ) -> impl Future<Output = Response<Body>> + Send + use<> {
+        request.extensions_mut().insert(info.clone());
+        let router = self.router.lock().clone();
+        match callers::of_request(info.caller(), self.peer(info), &mut request) {
+            Owner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
+                // A manager opens such connections for its users. Their budgets limit the number.
+                info.release_permit();
+                let account = self.budgets.account(caller);
+                Either::Left(grpc::relay(account.clone(), grpc::call(account, router, request)))
+            }
+            Owner::Forwarded(caller) | Owner::Peer(caller) => {
+                Either::Right(grpc::call(self.budgets.account(caller), router, request))
+            }
+        }
+    }
+}

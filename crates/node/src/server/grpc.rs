@@ -1,0 +1,159 @@
+//! Serves gRPC on one connection. HTTP/2 settings, thread pool and budget all follow from the caller's account.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body as _, Incoming};
+use hyper::rt::Executor;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use swarm_budget::{Account, Protocol, Tier};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tower::{Service, ServiceExt};
+
+/// Requests still in progress this long after shutdown began are aborted.
+const DRAIN: Duration = Duration::from_secs(2);
+/// A join needs one stream.
+const ANONYMOUS_STREAMS: u32 = 4;
+/// Largest header list of an anonymous request, in bytes.
+const ANONYMOUS_HEADER_BYTES: u32 = 4 << 10;
+/// The protocol's initial flow control window, in bytes: it bounds request data that no handler has read.
+const SMALL_WINDOW: u32 = 65_535;
+/// Response bytes buffered per stream for callers with a small budget.
+const SMALL_SEND_BUFFER: usize = 16 << 10;
+/// Streams allowed above the request limit, so that a caller gets an error instead of queueing silently.
+const EXTRA_STREAMS: u32 = 64;
+
+/// Ping settings that detect a dead peer.
+#[derive(Debug, Clone, Copy)]
+pub struct Keepalive {
+    pub interval: Duration,
+    pub timeout: Duration,
+}
+
+/// The settings of one connection.
+pub struct Http2 {
+    /// Charged for the connection and its stream tasks.
+    pub account: Account,
+    pub keepalive: Option<Keepalive>,
+    /// Starts a graceful shutdown.
+    pub cancel: CancellationToken,
+}
+
+impl Http2 {
+    /// Passes each request on `stream` to `handler` until the connection closes. Dropping the future closes it.
+    pub async fn serve<S, H, F>(self, stream: S, handler: H)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        H: Fn(Request<Body>) -> F + Send + 'static,
+        F: Future<Output = Response<Body>> + Send + 'static,
+    {
+        let service = service_fn(move |request: Request<Incoming>| {
+            let response = handler(request.map(Body::new));
+            async move { Ok::<_, Infallible>(response.await) }
+        });
+        let (builder, cancel) = (self.builder(), self.cancel);
+        let serving = async move {
+            let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+            let mut result = cancel.run_until_cancelled(connection.as_mut()).await;
+            if result.is_none() {
+                connection.as_mut().graceful_shutdown();
+                result = timeout(DRAIN, connection).await.ok();
+            }
+            if let Some(Err(error)) = result {
+                tracing::debug!(%error, "a gRPC connection failed");
+            }
+        };
+        self.account.run(serving).await;
+    }
+
+    fn builder(&self) -> http2::Builder<StreamExecutor> {
+        let mut builder = http2::Builder::new(StreamExecutor(self.account.clone()));
+        builder.timer(TokioTimer::new());
+        if let Some(Keepalive { interval, timeout }) = self.keepalive {
+            builder.keep_alive_interval(interval).keep_alive_timeout(timeout);
+        }
+        let requests = u32::try_from(self.account.limits().requests).ok();
+        builder.max_concurrent_streams(requests.and_then(|max| max.checked_add(EXTRA_STREAMS)));
+        let tier = self.account.caller().tier;
+        if matches!(tier, Tier::Anonymous | Tier::ReadOnly) {
+            builder
+                .initial_connection_window_size(SMALL_WINDOW)
+                .initial_stream_window_size(SMALL_WINDOW)
+                .max_send_buf_size(SMALL_SEND_BUFFER);
+        }
+        if tier == Tier::Anonymous {
+            builder.max_concurrent_streams(ANONYMOUS_STREAMS);
+            builder.max_header_list_size(ANONYMOUS_HEADER_BYTES);
+        }
+        builder
+    }
+}
+
+/// Spawns the task of each stream as work of the connection's caller.
+#[derive(Clone)]
+struct StreamExecutor(Account);
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        // The task ends with its stream or its connection.
+        self.0.spawn(stream);
+    }
+}
+
+/// Calls `service` within the budget of `account`.
+pub async fn call<S>(account: Account, service: S, request: Request<Body>) -> Response<Body>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+{
+    let served = account.serve(Protocol::Grpc, request, |request| async move {
+        let Ok(response) = service.oneshot(request.map(Body::new)).await;
+        response
+    });
+    match served.await {
+        Ok(response) => response.map(Body::new),
+        Err(exceeded) => Status::from(exceeded).into_http(),
+    }
+}
+
+/// Produces `response` and its body in a task of `account`, and relays the frames. Forwarded requests need this: they arrive on
+/// a manager's connection, whose threads also handle heartbeats. The task is aborted when the result is dropped.
+pub async fn relay(
+    account: Account,
+    response: impl Future<Output = Response<Body>> + Send + 'static,
+) -> Response<Body> {
+    let (head_sender, head) = oneshot::channel();
+    let (sender, frames) = mpsc::channel(1);
+    let task = AbortOnDropHandle::new(account.spawn(async move {
+        let (head, mut body) = response.await.into_parts();
+        if head_sender.send((head, body.is_end_stream())).is_err() {
+            return;
+        }
+        while let Ok(slot) = sender.reserve().await {
+            let Some(frame) = body.frame().await else { return };
+            slot.send(frame);
+        }
+    }));
+    match head.await {
+        // A status in the headers is only valid without a body.
+        Ok((head, true)) => Response::from_parts(head, Body::empty()),
+        Ok((head, false)) => {
+            let frames = stream::unfold((frames, task), |(mut frames, task)| async move {
+                Some((frames.recv().await?, (frames, task)))
+            });
+            Response::from_parts(head, Body::new(StreamBody::new(frames)))
+        }
+        Err(_) => Status::internal("the request handler exited without a response").into_http(),
+    }
+}
