@@ -8,6 +8,7 @@ mod attachments;
 mod autoscale;
 mod bad_input;
 mod breaker;
+mod budgets;
 mod cluster;
 mod completion;
 mod compose;

@@ -12,6 +12,7 @@
 //! - [`rolling`]: `bench rolling`: updates, a drained and a lost node under a thousand requests a second.
 //! - [`scheduler`]: `bench scheduler`: placement alone, and one change among a million tasks.
 //! - [`fleet`]: `bench fleet`: a thousand simulated agents that are given tasks all at once.
+//! - [`flood`]: `bench flood`: a manager under attack by callers without admin rights.
 //! - [`scale`]: `bench scale`: one network with hundreds of services.
 //! - [`transfer`]: `bench transfer`: a GiB over a bad wire.
 //! - [`example`]: runs the programs of the packages that measure. `bench names`, how soon all nodes know of a change, is one of
@@ -20,6 +21,7 @@
 mod containers;
 mod example;
 mod fleet;
+mod flood;
 mod images;
 mod measure;
 mod memory;
@@ -46,7 +48,7 @@ const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [WHAT…] |
        net [WHAT…] | names | api | page |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
-       rolling [UPDATES]";
+       rolling [UPDATES] | flood [SECONDS]";
 
 /// The programs of this project in release mode.
 fn prepare() -> Result<Ours> {
@@ -69,6 +71,7 @@ pub fn run(words: &[String]) -> Result<()> {
         [verb] if verb == "names" || verb == "page" => {
             return example::measure_labs(verb, Report::default());
         }
+        [verb, seconds @ ..] if verb == "flood" && seconds.len() < 2 => return flood::run(seconds),
         [verb] if verb == "api" => return api(),
         [verb] if verb == "rolling" => return rolling::run(None),
         [verb, updates] if verb == "rolling" => return rolling::run(Some(updates)),

@@ -44,6 +44,7 @@ usage: cargo xtask VERB
   bench names        how soon the resolvers of all nodes know of a change
   bench page         how soon the web page is painted, and what a hundred open ones cost (minutes)
   bench api          Docker's API: its memory, and how long clients wait for its long lists
+  bench flood [SECONDS]  a manager's memory, sessions and latency while it is flooded
   bench rolling [UPDATES]  what clients notice of updates, a drained and a lost node (minutes)
   breaker [--services N] [--updates N]
                      updates under load, cuts and kills: no request lost, no wrong entry (minutes)

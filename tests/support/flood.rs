@@ -1,0 +1,228 @@
+//! Hostile clients of a lab's manager, for tests and for `cargo xtask bench flood`. They run until the [`Flood`] is dropped.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use swarm_api::{ListTasksRequest, WatchRequest};
+use swarm_ca::{ClientFiles, JoinToken, anonymous_channel, fetch_root};
+use swarm_client::{Client, ask};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::{sleep, timeout};
+use tonic::body::Body;
+use tonic::codegen::{Bytes, Service, http};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::cluster::Cluster;
+use crate::command::Outcome;
+use crate::wait::eventually;
+
+/// Pause of each attacking task between two attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a stream is held before it is opened again.
+const HOLD: Duration = Duration::from_secs(5);
+/// Incomplete anonymous requests, and the connections that carry them.
+const ANONYMOUS_REQUESTS: usize = 1000;
+const ANONYMOUS_CONNECTIONS: usize = 50;
+/// Streams that a viewer or a user of the read-only socket tries to hold.
+const STREAMS: usize = 800;
+/// Tasks that send one request after another.
+const POLLERS: usize = 16;
+
+impl Cluster {
+    /// Returns the path of the read-only Docker socket that a node mounts into tasks.
+    pub fn read_only_socket(&self, node: &str) -> PathBuf {
+        self.docker_socket(node).with_file_name("docker/read-only.sock")
+    }
+
+    /// Returns the resident anonymous memory of a node's daemon in bytes.
+    pub fn daemon_memory(&self, node: &str) -> u64 {
+        let pid = self.process(node, "swarmd").expect("the daemon runs");
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("RssAnon");
+        line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number of KiB") << 10
+    }
+}
+
+/// Counts the responses to one kind of attack.
+#[derive(Debug, Default)]
+pub struct Responses {
+    total: AtomicU64,
+    rejected: AtomicU64,
+}
+
+impl Responses {
+    /// Returns the number of all responses.
+    pub fn total(&self) -> u64 {
+        self.total.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of `RESOURCE_EXHAUSTED` and 429 responses.
+    pub fn rejected(&self) -> u64 {
+        self.rejected.load(Ordering::Relaxed)
+    }
+
+    fn count(&self, is_rejected: bool) {
+        self.total.fetch_add(1, Ordering::Relaxed);
+        self.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
+    }
+}
+
+/// Runs attacks on one background thread.
+pub struct Flood(Runtime);
+
+impl Default for Flood {
+    fn default() -> Self {
+        Self(Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime"))
+    }
+}
+
+impl Flood {
+    /// Waits for a future on the flood's runtime.
+    pub fn block_on<F: Future>(&self, future: F) -> F::Output {
+        self.0.block_on(future)
+    }
+
+    /// Creates a client with `role` and returns its connection to port 2376 of `node`, once that accepts it.
+    pub fn client(&self, cluster: &Cluster, node: &str, name: &str, role: &str) -> Client {
+        let directory = TempDir::new().expect("a directory");
+        let line = format!("swarmctl client create --role {role} --output files {name}");
+        Outcome::of(cluster.shell_command("m1", &line).current_dir(directory.path())).ok();
+        let path = directory.path().join("files");
+        let read = |file| std::fs::read_to_string(path.join(file)).expect("a client file");
+        let files = ClientFiles::read(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
+        let (files, host) = (files.expect("valid files"), cluster.address(node));
+        eventually(&format!("{node} accepts {name}"), || {
+            self.block_on(files.connect(&host, 2376)).map(drop).map_err(|error| error.to_string())
+        });
+        let _runtime = self.0.enter();
+        Client::over(move || {
+            let (files, host) = (files.clone(), host.clone());
+            async move { files.connect(&host, 2376).await }
+        })
+    }
+
+    /// Without a certificate, sends join requests that lack their last byte.
+    pub fn anonymous(&self, cluster: &Cluster, node: &str) -> Arc<Responses> {
+        let token = cluster.ctl(node, &["join-token", "-q", "worker"]).ok();
+        let token: JoinToken = token.parse().expect("a join token");
+        let address = format!("{}:2377", cluster.address(node));
+        let root = self.block_on(fetch_root(&address, &token)).expect("the root certificate");
+        let connect = |_| self.block_on(anonymous_channel(&address, &root)).expect("a channel");
+        let channels: Vec<Channel> = (0..ANONYMOUS_CONNECTIONS).map(connect).collect();
+        let (responses, zeros) = (Arc::default(), Bytes::from(vec![0; 4_000_000]));
+        for number in 0..ANONYMOUS_REQUESTS {
+            let channel = channels[number % channels.len()].clone();
+            // Most stay below the message size limit.
+            let message = zeros.slice(..if number % 21 == 0 { zeros.len() } else { 60_000 });
+            self.repeat(&responses, move || incomplete_join(channel.clone(), message.clone()));
+        }
+        responses
+    }
+
+    /// Opens watch streams and lists tasks.
+    pub fn grpc(&self, client: &Client) -> Arc<Responses> {
+        let responses = Arc::default();
+        for client in std::iter::repeat_n(client.clone(), STREAMS) {
+            self.repeat(&responses, move || watch(client.clone()));
+        }
+        for client in std::iter::repeat_n(client.clone(), POLLERS) {
+            self.repeat(&responses, move || list_tasks(client.clone()));
+        }
+        responses
+    }
+
+    /// Opens event streams, and lists objects with expensive filters.
+    pub fn docker(&self, socket: &Path) -> Arc<Responses> {
+        let filter = |pattern: fn(usize) -> String, count| {
+            let names: Vec<String> = (0..count).map(pattern).collect();
+            let json = serde_json::json!({"name": names}).to_string();
+            json.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>()
+        };
+        let lists = [
+            format!("/networks?filters={}", filter(|n| format!(r"\pL{{{}}}", 150 + n), 12)),
+            format!("/containers/json?filters={}", filter(|n| format!(r"\w{{{}}}", 150 + n), 64)),
+            "/tasks".to_owned(),
+            "/system/df".to_owned(),
+        ];
+        let streams = std::iter::repeat_n("/events".to_owned(), STREAMS);
+        let responses = Arc::default();
+        for path in lists.into_iter().cycle().take(POLLERS).chain(streams) {
+            let socket = socket.to_owned();
+            self.repeat(&responses, move || get(socket.clone(), path.clone()));
+        }
+        responses
+    }
+
+    /// Repeats `attempt`, which returns whether it was rejected, or `None` without a response.
+    fn repeat<F>(&self, responses: &Arc<Responses>, attempt: impl Fn() -> F + Send + 'static)
+    where
+        F: Future<Output = Option<bool>> + Send,
+    {
+        let responses = responses.clone();
+        self.0.spawn(async move {
+            loop {
+                let response = attempt();
+                if let Some(is_rejected) = response.await {
+                    responses.count(is_rejected);
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        });
+    }
+}
+
+async fn incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
+    let length = u32::try_from(message.len() + 1).ok()?;
+    let prefix = Bytes::from([&[0], &length.to_be_bytes()[..]].concat());
+    let frames = stream::iter([prefix, message].map(|data| Ok::<_, Infallible>(Frame::data(data))));
+    let request = http::Request::post("/swarm.v1.NodeCa/IssueCertificate")
+        .header("content-type", "application/grpc")
+        .body(Body::new(StreamBody::new(frames.chain(stream::pending()))));
+    let request = request.ok()?;
+    poll_fn(|cx| channel.poll_ready(cx)).await.ok()?;
+    let response = channel.call(request).await.ok()?;
+    Some(Status::from_header_map(response.headers())?.code() == Code::ResourceExhausted)
+}
+
+async fn watch(client: Client) -> Option<bool> {
+    match client.watch().watch(WatchRequest::default()).await {
+        Ok(_unread) => {
+            let _ = timeout(HOLD, std::future::pending::<()>()).await;
+            Some(false)
+        }
+        Err(status) => (status.code() == Code::ResourceExhausted).then_some(true),
+    }
+}
+
+async fn list_tasks(client: Client) -> Option<bool> {
+    match ask!(client, list_tasks, ListTasksRequest::default()) {
+        Ok(_) => Some(false),
+        Err(swarm_client::CallError::Refused(status)) => {
+            Some(status.code() == Code::ResourceExhausted)
+        }
+        Err(_) => None,
+    }
+}
+
+async fn get(socket: PathBuf, path: String) -> Option<bool> {
+    let mut stream = UnixStream::connect(socket).await.ok()?;
+    // A connection above the limit is closed before the request is read; its response is still there.
+    let _: io::Result<()> =
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.ok()?;
+    let _ = timeout(HOLD, stream.read_to_end(&mut Vec::new())).await;
+    Some(status.ends_with(b"429"))
+}

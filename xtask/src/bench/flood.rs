@@ -1,0 +1,29 @@
+//! `cargo xtask bench flood [SECONDS]`: floods a manager in a lab and fails if it misses a target. With `SWARM_BIN_DIR` set, it
+//! measures the programs in that directory and builds nothing in release mode.
+
+use anyhow::{Context, Result, ensure};
+
+use super::example;
+use super::report::Report;
+use crate::workspace::{self, cargo};
+use crate::{process, setup};
+
+/// Runs the benchmark. `words` is empty or has the duration.
+pub fn run(words: &[String]) -> Result<()> {
+    for word in words {
+        let seconds: u64 = word.parse().with_context(|| format!("invalid SECONDS {word}"))?;
+        ensure!(seconds > 0, "invalid SECONDS 0: must be at least 1");
+    }
+    if std::env::var_os("SWARM_BIN_DIR").is_some() {
+        let example = ["run", "--locked", "--package", "swarm-tests", "--example", "flood", "--"];
+        return process::run(cargo().args(example).args(words));
+    }
+    setup::run()?;
+    workspace::build_programs()?;
+    let (programs, mut report) = (workspace::metadata()?.target.join("release"), Report::default());
+    let result = example::measure("swarm-tests", "flood", &mut report, |command| {
+        command.env("SWARM_BIN_DIR", programs).args(words);
+    });
+    println!("\n{}", report.table());
+    result
+}
