@@ -82,6 +82,16 @@ fn containers_of_users_and_services_find_each_other_over_all_nodes() {
     let shown = host.docker("w1", "network inspect -f '{{json .Containers}}' app").ok();
     assert!(shown.contains(&id), "{shown}");
 
+    // Another node's container gets no traffic for a name that is in use.
+    host.sleeper("w2", "late", "--network-alias one --network-alias web");
+    eventually("the task knows the new container", || {
+        web.resolve("late")
+            .and_then(|found| if found.is_empty() { Err("no address".into()) } else { Ok(()) })
+    });
+    assert_eq!(web.resolve("one"), Ok([host.address("w1", "one")].into()));
+    assert!(!web.resolve("web").unwrap().contains(&host.address("w2", "late")));
+    host.docker("w2", "rm -f late").ok();
+
     // A network of the node beside it, and out of the cluster's and in again.
     host.docker("w1", "network create own").ok();
     host.docker("w1", "network connect own one").ok();
@@ -95,6 +105,7 @@ fn containers_of_users_and_services_find_each_other_over_all_nodes() {
     host.docker("m1", "network create --driver overlay closed").ok();
     for (flags, why) in [
         ("--network closed", "network closed not manually attachable"),
+        ("--network app --network-alias api.example.com", "is not allowed on a worker"),
         ("--network nowhere", "network nowhere not found"),
         ("--network app --ip 10.0.1.99", "address 10.0.1.99 of network app is already in use"),
     ] {

@@ -12,6 +12,8 @@ use std::time::Instant;
 use support::{Cluster, Outcome, binary, eventually, program};
 use tempfile::TempDir;
 
+mod audit;
+
 const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
 const STACK: &str = "com.docker.stack.namespace=shop";
 

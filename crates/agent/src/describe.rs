@@ -36,6 +36,8 @@ pub struct NodeFacts {
     client_addrs: Vec<String>,
     /// All ports on which the daemon answers other machines, besides that of `listen_addr`.
     client_ports: Vec<u32>,
+    /// Additional names in the certificates of those ports.
+    certificate_names: Vec<String>,
     memory_bytes: Arc<AtomicI64>,
 }
 
@@ -56,6 +58,7 @@ impl NodeFacts {
             generic,
             client_addrs,
             client_ports,
+            certificate_names: Vec::new(),
             memory_bytes: Arc::default(),
         }
     }
@@ -63,6 +66,11 @@ impl NodeFacts {
     /// The same node, which clients reach at these HOST:PORT, and which serves other machines on these ports.
     pub fn serving_clients_at(self, client_addrs: Vec<String>, client_ports: Vec<u32>) -> Self {
         Self { client_addrs, client_ports, ..self }
+    }
+
+    /// Sets the additional names in the certificates of the API and UI ports.
+    pub fn with_certificate_names(self, certificate_names: Vec<String>) -> Self {
+        Self { certificate_names, ..self }
     }
 
     pub fn hostname(&self) -> String {
@@ -105,6 +113,7 @@ impl NodeFacts {
             level: level::PRESENT,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),
+            certificate_names: self.certificate_names.clone(),
         }
     }
 

@@ -192,6 +192,9 @@ impl Doctor {
         let answer = timeout(NODE_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
         let answer = answer.map_err(|_| failed(format!("no answer within {NODE_TIMEOUT:?}")))?;
         let diagnosis = answer.map_err(|status| failed(status.message().to_owned()))?.into_inner();
+        // The TLS connection identifies the peer. Its response could name any node.
+        let (node_id, hostname) = (peer.id.clone(), peer.hostname.clone());
+        let diagnosis = NodeDiagnosis { node_id, hostname, ..diagnosis };
         let clock = diagnosis.clock.and_then(|clock| clock.try_into().ok()).unwrap_or(sent);
         Ok((diagnosis, distance(clock, sent, SystemTime::now())))
     }

@@ -4,7 +4,7 @@ use swarm_api::time::from_nanos;
 use swarm_api::volumes_server::Volumes;
 use swarm_api::{
     CreateVolumeRequest, CreateVolumeResponse, ListVolumesRequest, ListVolumesResponse,
-    RemoveVolumeRequest, RemoveVolumeResponse, Volume, name,
+    RemoveVolumeRequest, RemoveVolumeResponse, Volume, audit, name,
 };
 use swarm_engine::{Engine, EngineError, volume};
 use tonic::{Request, Response, Status};
@@ -35,6 +35,7 @@ impl Volumes for VolumeService {
         &self,
         request: Request<CreateVolumeRequest>,
     ) -> Result<Response<CreateVolumeResponse>, Status> {
+        audit::set_object(&request, |request| format!("volume {}", request.name));
         let request = request.into_inner();
         name::local(&request.name).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let made = self
@@ -49,6 +50,7 @@ impl Volumes for VolumeService {
         &self,
         request: Request<RemoveVolumeRequest>,
     ) -> Result<Response<RemoveVolumeResponse>, Status> {
+        audit::set_object(&request, |request| format!("volume {}", request.name));
         let request = request.into_inner();
         match self.engine.volumes().remove(&request.name).await {
             Err(EngineError::VolumeNotFound(_)) if request.force => {}

@@ -58,6 +58,13 @@ pub fn stable_hash(id: &str) -> u64 {
     hasher.finish()
 }
 
+/// Returns the 16 hexadecimal digits that the ID of a task's container starts with.
+///
+/// Managers reject any other container ID for the task, so a node cannot claim the full or short ID of another task's container.
+pub fn container_prefix(task_id: &str) -> String {
+    format!("{:016x}", stable_hash(task_id))
+}
+
 /// The part of an id that tables show.
 pub fn short(id: &str) -> &str {
     id.get(..SHORT_LEN).unwrap_or(id)

@@ -8,6 +8,7 @@ mod alike;
 mod error_reason;
 mod redact;
 
+pub mod audit;
 pub mod constraint;
 pub mod data_path;
 pub mod defaults;

@@ -11,7 +11,9 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tonic::service::Routes;
-use tower::Service;
+use tower::{Service, service_fn};
+
+use crate::audit::{self, Auditor};
 
 /// Bytes that may be under way in one call, and in all of a connection: the files of a folder must not wait for each other.
 const WINDOW: u32 = 1 << 20;
@@ -23,11 +25,12 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
 /// Answers the client's calls until it has gone.
-pub async fn answer(stream: impl Stream, routes: Routes) {
+pub async fn answer(stream: impl Stream, routes: Routes, auditor: Auditor) {
+    let service = service_fn(move |request| audit::serve(routes.clone(), auditor.clone(), request));
     let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW_OF_ALL)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     if let Err(error) = connection.await {
         tracing::debug!(%error, "a connection of a build client ended early");
     }

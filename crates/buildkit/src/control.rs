@@ -25,7 +25,7 @@ use crate::proto::control::{
 };
 use crate::service::Service;
 use crate::session::Offer;
-use crate::{hold, usage, worker};
+use crate::{audit, hold, usage, worker};
 
 /// Bytes of a session that wait for the other side.
 const PIPE: usize = 256 << 10;
@@ -92,6 +92,7 @@ impl Control for Calls {
         &self,
         request: Request<SolveRequest>,
     ) -> Result<Response<SolveResponse>, Status> {
+        audit::set_images(&request, request.get_ref().exporters.iter().flat_map(export::names));
         let request = request.into_inner();
         let job = Arc::new(Job::new(&request.r#ref, &request.session));
         let entry = self.0.jobs.add(&job.id, job.clone());

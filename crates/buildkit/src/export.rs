@@ -70,7 +70,8 @@ fn is_set(exporter: &Exporter, name: &str, default: bool) -> bool {
     }
 }
 
-fn names(exporter: &Exporter) -> Vec<String> {
+/// Returns the image names that an output asks for.
+pub fn names(exporter: &Exporter) -> Vec<String> {
     let names = exporter.attrs.get("name").map(String::as_str).unwrap_or_default();
     names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

@@ -13,6 +13,7 @@
 //! Where clients pass on the result of one build to another, they pass on a `token`.
 #![forbid(unsafe_code)]
 
+mod audit;
 mod connection;
 mod control;
 mod directory;
@@ -39,6 +40,7 @@ use http::HeaderMap;
 use swarm_build::Builder;
 use tonic::service::Routes;
 
+pub use audit::{AuditedCall, Auditor};
 pub use connection::Stream;
 use proto::control::control_server::ControlServer;
 use proto::frontend::llb_bridge_server::LlbBridgeServer;
@@ -62,9 +64,9 @@ impl Buildkit {
         Routes::new(control).add_service(LlbBridgeServer::new(gateway::Calls(self.0.clone())))
     }
 
-    /// Answers a client on a connection of its own, until it has gone.
-    pub async fn answer(&self, stream: impl Stream) {
-        connection::answer(stream, self.routes()).await;
+    /// Answers a client on a connection of its own, until it has gone. Reports its mutating calls to `auditor`.
+    pub async fn answer(&self, stream: impl Stream, auditor: Auditor) {
+        connection::answer(stream, self.routes(), auditor).await;
     }
 
     /// Keeps a session that these headers describe, until the client has gone. Without them, there is none.

@@ -48,14 +48,29 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> Answer {
     if name.starts_with('_') {
         return servers(zones, &name, kind);
     }
-    match find(zones, &name, Zone::addresses) {
+    match addresses(zones, &name) {
         None => Answer::Unknown,
-        Some((_, addresses)) => {
+        Some(addresses) => {
             let wanted: Vec<IpAddr> =
                 addresses.iter().copied().filter(|a| is_of(kind, *a)).collect();
             if wanted.is_empty() { Answer::Empty } else { Answer::Addresses(wanted) }
         }
     }
+}
+
+/// Returns the addresses of a service or task, or else those of the attached containers with the best claim to the name.
+fn addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
+    let found = find(zones, name, Zone::addresses);
+    // A service does not own its fallback names, so they must not take an attached container's traffic.
+    if let Some((_, addresses)) = found.filter(|(zone, _)| !zone.is_fallback()) {
+        return Some(addresses);
+    }
+    let claims = zones.iter().filter_map(|zone| {
+        let unqualified = || name.strip_suffix(zone.network())?.strip_suffix('.');
+        zone.attached(name).or_else(|| zone.attached(unqualified()?))
+    });
+    let best = claims.min_by_key(|claim| claim.rank).map(|claim| claim.addresses.as_slice());
+    best.or(found.map(|(_, addresses)| addresses))
 }
 
 /// The result of `get` in the first zone that has the name, and that zone.
@@ -90,7 +105,7 @@ fn servers(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> Answer {
     }
     // A port that a service does not have exists nowhere else.
     let service = name.splitn(3, '.').nth(2);
-    match service.and_then(|service| find(zones, service, Zone::addresses)) {
+    match service.and_then(|service| addresses(zones, service)) {
         Some(_) => Answer::Denied,
         None => Answer::Unknown,
     }
@@ -126,6 +141,8 @@ fn arpa_address(name: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::FALLBACK_STACK;
+    use crate::zone::{Change, Claim};
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()
@@ -165,6 +182,32 @@ mod tests {
         assert_eq!(lookup(&zones(), "web", RecordType::A), addresses(&["10.0.1.2"]));
         let turned: Vec<_> = zones().into_iter().rev().collect();
         assert_eq!(lookup(&turned, "web", RecordType::A), addresses(&["10.0.2.9"]));
+    }
+
+    #[test]
+    fn an_attached_container_shadows_no_service_and_no_older_claim_in_any_network() {
+        let zone = |network: &str, rank, address: &str| {
+            let claim = Claim { rank, addresses: vec![ip(address)] };
+            let attached = ["db", "db.back.eu", "cache"].map(|n| (n.into(), Some(claim.clone())));
+            let mut zone = Zone::new(network);
+            zone.apply(Change { attached: attached.into(), ..Change::default() });
+            Arc::new(zone)
+        };
+        let attached = vec![zone("shared", 9, "10.0.9.9"), zone("old", 3, "10.0.3.3")];
+        let names = vec![("cache".into(), Some(vec![ip("10.0.9.8")]))];
+        let stacks = vec![(FALLBACK_STACK.into(), Change { names, ..Change::default() })];
+        let mut shared = Zone::new("shared");
+        shared.apply(Change { stacks, ..Change::default() });
+        let fallback = shared.stacks().map(|(_, zone)| Arc::new(zone.clone())).collect();
+        let zones = [attached, zones(), fallback].concat();
+        for (name, address) in [
+            ("db", "10.0.2.2"),
+            ("db.back.eu", "10.0.2.2"),
+            ("cache", "10.0.3.3"),
+            ("cache.shared", "10.0.9.9"),
+        ] {
+            assert_eq!(lookup(&zones, name, RecordType::A), addresses(&[address]), "{name}");
+        }
     }
 
     #[test]

@@ -7,6 +7,8 @@ use imbl::HashMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::FALLBACK_STACK;
+
 /// The names of one network with their addresses, the names of addresses for PTR queries, and the ports of services for SRV
 /// queries. Clones are cheap: they share their contents.
 ///
@@ -15,10 +17,12 @@ use serde::{Deserialize, Serialize};
 pub struct Zone {
     network: String,
     names: HashMap<String, Vec<IpAddr>>,
+    attached: HashMap<String, Claim>,
     reverse: HashMap<IpAddr, String>,
     servers: HashMap<String, Vec<Server>>,
     subnets: Vec<IpNet>,
     stacks: HashMap<String, Zone>,
+    is_fallback: bool,
 }
 
 /// The difference between two zones of the same network. Most changes concern a few names among thousands.
@@ -26,6 +30,8 @@ pub struct Zone {
 pub struct Change {
     /// Addresses of names.
     pub names: Entries<String, Vec<IpAddr>>,
+    /// Names of attached containers.
+    pub attached: Entries<String, Claim>,
     /// Names of addresses.
     pub reverse: Entries<IpAddr, String>,
     /// The ports of services.
@@ -36,6 +42,16 @@ pub struct Change {
 
 /// New values; none where the entry was removed.
 type Entries<K, V> = Vec<(K, Option<V>)>;
+
+/// A name of standalone containers that are attached to a cluster network. Their node chooses it, so it resolves only if no
+/// service or task in any of the client's networks has the name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// If several networks have the name, the lowest rank wins.
+    pub rank: u64,
+    /// The containers' addresses.
+    pub addresses: Vec<IpAddr>,
+}
 
 /// A port of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,11 +104,13 @@ impl Zone {
     /// Applies a change, whose names must be [`normalised`].
     pub fn apply(&mut self, change: Change) {
         apply(&mut self.names, change.names);
+        apply(&mut self.attached, change.attached);
         apply(&mut self.reverse, change.reverse);
         apply(&mut self.servers, change.servers);
         for (stack, change) in change.stacks {
             let mut own = self.stacks.remove(&stack).unwrap_or_default();
             own.network.clone_from(&self.network);
+            own.is_fallback = stack == FALLBACK_STACK;
             own.apply(change);
             if !own.names.is_empty() || !own.servers.is_empty() {
                 self.stacks.insert(stack, own);
@@ -105,6 +123,11 @@ impl Zone {
         self.stacks.iter()
     }
 
+    /// Whether this zone holds the names of [`FALLBACK_STACK`].
+    pub fn is_fallback(&self) -> bool {
+        self.is_fallback
+    }
+
     /// The network's name in lower case.
     pub fn network(&self) -> &str {
         &self.network
@@ -113,6 +136,11 @@ impl Zone {
     /// The addresses of a name, which must be in lower case. None if the name does not exist.
     pub fn addresses(&self, name: &str) -> Option<&[IpAddr]> {
         self.names.get(name).map(Vec::as_slice)
+    }
+
+    /// Returns the attached containers' claim to a name, which must be in lower case.
+    pub fn attached(&self, name: &str) -> Option<&Claim> {
+        self.attached.get(name)
     }
 
     /// The hosts and ports of `_port._protocol.service`, which must be in lower case.

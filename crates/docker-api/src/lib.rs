@@ -11,7 +11,7 @@
 //! - [`access`]: refuses what those do not get who may only look; [`operator`]: what
 //!   operators may not do; [`user`]: who they are.
 //! - [`elsewhere`]: passes on what concerns the containers of other nodes.
-//! - [`record`]: tells of who has changed something here, or entered a container.
+//! - [`record`]: audits requests that change something or enter a container; [`route_pattern`]: matches their paths.
 //! - [`routes`]: a module for each kind of object, named as in Docker's documentation of the API.
 //! - [`events`]: gathers what happens, for whoever asks later or goes on listening.
 //! - [`execs`]: commands that clients run in containers; [`upgraded`]: connections that carry their streams.
@@ -37,6 +37,7 @@ mod operator;
 mod query;
 mod record;
 mod registry_auth;
+mod route_pattern;
 mod routes;
 mod server;
 mod service_spec;
@@ -48,7 +49,7 @@ mod version;
 
 use std::sync::Arc;
 
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::{Extension, Router};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -116,6 +117,7 @@ impl Answers {
 fn answered(api: Api, elsewhere: Elsewhere, changes: TaskTracker) -> Router {
     // A layer of all routes themselves would copy each of them.
     let mut routes = Router::new().fallback_service(routes::all(api.clone()));
+    routes = routes.layer(map_response(record::mark_handled));
     if api.user().is_some_and(|user| !user.is_admin()) {
         // Where the container is, which may be elsewhere.
         routes = routes.layer(from_fn_with_state(api.clone(), operator::judge));

@@ -25,13 +25,18 @@ impl<S: Sync> FromRequestParts<S> for Query {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        axum::extract::Query::try_from_uri(&parts.uri)
-            .map(|axum::extract::Query(pairs)| Query(pairs))
-            .map_err(|error| Error::invalid(error.to_string()))
+        Self::of_uri(&parts.uri)
     }
 }
 
 impl Query {
+    /// Parses the query string of `uri`.
+    pub fn of_uri(uri: &axum::http::Uri) -> Result<Self> {
+        axum::extract::Query::try_from_uri(uri)
+            .map(|axum::extract::Query(pairs)| Query(pairs))
+            .map_err(|error| Error::invalid(error.to_string()))
+    }
+
     /// Of these parameters.
     #[cfg(test)]
     pub fn of(pairs: &[(&str, &str)]) -> Self {

@@ -1,137 +1,223 @@
-//! Tells what users do with this node's engine: whatever clients change, and whoever gets into the container of a task. The
-//! managers record the rest themselves. Command lines are not told, because they may have passwords.
+//! Audits Docker API requests. [`rules`] says for each route whether it is audited, and as what.
+//!
+//! A request is recorded once, by the node that serves it, for local and remote users alike. A request that only calls a gRPC
+//! service is recorded by that service. Command lines and bodies are never recorded, because they may contain passwords.
 
+mod rules;
+
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use swarm_api::Deed;
+use swarm_api::audit::{DONE, UNKNOWN};
 use swarm_api::time::timestamp;
+use swarm_buildkit::{AuditedCall, Auditor};
+use tonic::Code;
 
+use self::rules::{Effect, Object};
 use crate::api::Api;
+use crate::query::Query;
+use crate::routes::images::named;
 use crate::user::User;
 
-/// Kinds of objects whose changes the managers record.
-const OF_MANAGERS: [&str; 5] = ["configs", "nodes", "secrets", "services", "swarm"];
-/// Ways into a container, and to its files and ports.
-const ENTRIES: [&str; 5] = ["archive", "attach", "exec", "export", "port-forward"];
-/// What changes nothing, though it is asked for as if it did.
-const HARMLESS: [&str; 2] = ["resize", "wait"];
+/// Lets a handler amend the audit event of its request. As an extractor it never fails.
+#[derive(Debug, Clone, Default)]
+pub struct Audit(Arc<Mutex<Amendments>>);
 
-/// Passes a request on, and tells of it if it is one to be recorded.
-pub async fn note(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let is_client = api.user().is_some();
-    let told = match what(request.method(), request.uri().path()) {
-        What::Nothing => None,
-        What::Entry(action, name) => {
-            let found = api.engine().inspect(name).ok();
-            let is_told = is_client || found.as_ref().is_some_and(|c| c.task_labels().is_some());
-            let name = found.map_or_else(|| name.to_owned(), |container| container.name);
-            is_told.then(|| (action, format!("container {name}")))
+#[derive(Debug, Default)]
+struct Amendments {
+    object: Option<String>,
+    is_delegated: bool,
+}
+
+impl Audit {
+    /// Sets the kind and name of the object, such as `network app`.
+    pub fn set_object(&self, object: String) {
+        self.0.lock().object = Some(object);
+    }
+
+    /// Sets the object to several of one `kind`. Does nothing if there are no `names`.
+    pub fn set_objects(&self, kind: &str, names: &[String]) {
+        if !names.is_empty() {
+            self.set_object(format!("{kind} {}", names.join(", ")));
         }
-        What::Change(action, object) => is_client.then_some((action, object)),
+    }
+
+    /// Leaves the event to the gRPC service that the handler calls next.
+    pub fn delegate(&self) {
+        self.0.lock().is_delegated = true;
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Audit {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(parts.extensions.get().cloned().unwrap_or_default())
+    }
+}
+
+/// Response extension with the final status of an operation that continues in the response body. The first value set counts.
+#[derive(Debug, Clone, Default)]
+pub struct StreamStatus(Arc<OnceLock<StatusCode>>);
+
+impl StreamStatus {
+    /// Sets the status, unless it is already set.
+    pub fn set(&self, status: StatusCode) {
+        self.0.get_or_init(|| status);
+    }
+}
+
+/// Response extension: the request passed all authorization layers.
+#[derive(Debug, Clone, Copy)]
+struct Handled;
+
+/// The event of a request in progress. It is recorded on drop, so also if the client disconnects.
+struct PendingEvent {
+    api: Api,
+    event: Deed,
+    audit: Audit,
+    status: StreamStatus,
+}
+
+impl Drop for PendingEvent {
+    fn drop(&mut self) {
+        let Amendments { object, is_delegated } = std::mem::take(&mut *self.audit.0.lock());
+        if is_delegated {
+            return;
+        }
+        let mut event = std::mem::take(&mut self.event);
+        event.object = object.unwrap_or(event.object);
+        event.outcome = self.status.0.get().copied().map_or_else(|| UNKNOWN.into(), outcome);
+        (self.api.facts().note)(event);
+    }
+}
+
+/// Middleware that records the request if its route is audited. It must be outside the authorization layers.
+pub async fn note(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+    let query = Query::of_uri(request.uri()).unwrap_or_default();
+    let (method, path) = (request.method(), request.uri().path());
+    let Some((event, is_delegated)) = describe(&api, api.user(), method, path, &query) else {
+        return next.run(request).await;
     };
-    let answer = next.run(request).await;
-    let Some((action, object)) = told else { return answer };
-    tell(&api, api.user(), (action, object), answer.status());
-    answer
+    if is_delegated {
+        let response = next.run(request).await;
+        if response.extensions().get::<Handled>().is_none() {
+            (api.facts().note)(Deed { outcome: outcome(response.status()), ..event });
+        }
+        return response;
+    }
+    let audit = Audit::default();
+    request.extensions_mut().insert(audit.clone());
+    let mut pending = PendingEvent { api, event, audit, status: StreamStatus::default() };
+    let mut response = next.run(request).await;
+    let Some(status) = response.extensions_mut().remove::<StreamStatus>() else {
+        pending.status.set(response.status());
+        return response;
+    };
+    pending.status = status;
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _until_sent = &pending;
+            frame
+        }))
+    })
 }
 
-/// Tells that `user`, who may only look, was refused more than that.
+/// Marks the responses of handlers. It must be inside the authorization layers: no gRPC service sees what they deny.
+pub async fn mark_handled(mut response: Response) -> Response {
+    response.extensions_mut().insert(Handled);
+    response
+}
+
+/// Records that a read-only client was denied an audited route.
 pub fn note_refusal(api: &Api, user: &User, method: &Method, path: &str) {
-    if let Some(told) = refused(method, path) {
-        tell(api, Some(user), told, StatusCode::FORBIDDEN);
+    if let Some((event, _)) = describe(api, Some(user), method, path, &Query::default()) {
+        (api.facts().note)(Deed { outcome: outcome(StatusCode::FORBIDDEN), ..event });
     }
 }
 
-/// What somebody wanted to do and to what, if it was more than a look. The managers never hear of it.
-fn refused(method: &Method, path: &str) -> Option<(String, String)> {
-    match what(method, path) {
-        What::Entry(action, name) => Some((action, format!("container {name}"))),
-        What::Change(action, object) => Some((action, object)),
-        What::Nothing if looks(method) => None,
-        What::Nothing => Some((method.as_str().to_ascii_lowercase(), path.to_owned())),
-    }
+/// Returns the receiver of the audited calls on a BuildKit connection of `api`'s user.
+pub fn buildkit_auditor(api: Api) -> Auditor {
+    Arc::new(move |AuditedCall { action, object, code }| {
+        let outcome = match code {
+            None => UNKNOWN.into(),
+            Some(Code::Ok) => DONE.into(),
+            Some(code) => format!("{code:?}"),
+        };
+        (api.facts().note)(Deed { outcome, ..new_event(api.user(), action, object) });
+    })
 }
 
-fn tell(api: &Api, user: Option<&User>, (action, object): (String, String), status: StatusCode) {
-    let is_refused = status.is_client_error() || status.is_server_error();
-    let outcome = if is_refused { status.as_u16().to_string() } else { "done".to_owned() };
-    let from = user.and_then(|user| user.from).map(|from| from.ip().to_canonical());
-    let from = from.map(|from| from.to_string()).unwrap_or_default();
-    let user = user.map(|user| user.client.name.clone()).unwrap_or_default();
-    let at = Some(timestamp(SystemTime::now()));
-    (api.facts().note)(Deed { at, user, from, action, object, outcome, ..Deed::default() });
+/// Returns the event of a request, without an outcome, and whether a gRPC service records it. `None` if it is not audited.
+fn describe(
+    api: &Api,
+    user: Option<&User>,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> Option<(Deed, bool)> {
+    let Some((effect, name)) = rules::find(method, path) else {
+        // A route that was added without a rule is still recorded.
+        let action = method.as_str().to_ascii_lowercase();
+        return (!method.is_safe()).then(|| (new_event(user, &action, path.to_owned()), false));
+    };
+    let (action, object, is_delegated) = match effect {
+        Effect::ReadOnly | Effect::Stream => return None,
+        Effect::Audited(action, object) => (action, object, false),
+        Effect::Delegated(action, object) => (action, object, true),
+        Effect::Tunnel(action) => (action, Object::Path("builder"), true),
+    };
+    let object = object_name(api, object, &name, query).trim_end().to_owned();
+    Some((new_event(user, action, object), is_delegated))
 }
 
-fn looks(method: &Method) -> bool {
-    matches!(*method, Method::GET | Method::HEAD)
-}
-
-/// What a request is, as far as this is recorded.
-#[derive(Debug, PartialEq)]
-enum What<'a> {
-    Nothing,
-    /// Somebody gets into a container: how, and its name.
-    Entry(String, &'a str),
-    /// Something is done, to what.
-    Change(String, String),
-}
-
-fn what<'a>(method: &Method, path: &'a str) -> What<'a> {
-    let looks = looks(method);
-    let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
-    match parts[..] {
-        ["containers", name, verb] if ENTRIES.contains(&verb) && *method != Method::HEAD => {
-            let action = match (verb, looks) {
-                ("archive" | "export", true) => "read_files",
-                ("archive", false) => "write_files",
-                ("port-forward", _) => "port_forward",
-                _ => verb,
-            };
-            What::Entry(action.to_owned(), name)
+/// Resolves IDs before the handler runs, because it may remove or rename the object.
+fn object_name(api: &Api, object: Object, name: &str, query: &Query) -> String {
+    let container = |reference: &str| {
+        let found = api.engine().inspect(reference.trim_start_matches('/'));
+        format!("container {}", found.map_or_else(|_| reference.to_owned(), |found| found.name))
+    };
+    match object {
+        Object::Path(kind) => format!("{kind} {name}"),
+        Object::Query(kind, key) => format!("{kind} {}", query.texts(key).join(", ")),
+        Object::Container => container(name),
+        Object::Exec => match api.execs().get(name) {
+            Ok(exec) => container(&exec.wanted.container),
+            Err(_) => format!("exec {name}"),
+        },
+        Object::NewImage => {
+            let repository = [query.text("fromImage"), query.text("repo")].concat();
+            let source = [name, query.text("container")].concat();
+            let image = format!("image {}", named(&repository, query.text("tag")));
+            if source.is_empty() { image } else { format!("{} from {source}", image.trim_end()) }
         }
-        _ if looks => What::Nothing,
-        // It was told when it was made.
-        ["exec", ..] => What::Nothing,
-        ["containers", _, verb] if HARMLESS.contains(&verb) => What::Nothing,
-        ["containers", name, verb] => What::Change(verb.to_owned(), format!("container {name}")),
-        [kind, ..] if OF_MANAGERS.contains(&kind) => What::Nothing,
-        _ => What::Change(method.as_str().to_ascii_lowercase(), path.to_owned()),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn changes_are_told_and_looks_are_not() {
-        let post = |path: &'static str| what(&Method::POST, path);
-        let text = str::to_owned;
-        assert_eq!(post("/containers/web/exec"), What::Entry(text("exec"), "web"));
-        let forward = post("/containers/web/port-forward");
-        assert_eq!(forward, What::Entry(text("port_forward"), "web"));
-        let read = what(&Method::GET, "/containers/web/archive");
-        assert_eq!(read, What::Entry(text("read_files"), "web"));
-        assert_eq!(post("/containers/web/stop"), What::Change(text("stop"), text("container web")));
-        assert_eq!(post("/images/load"), What::Change(text("post"), text("/images/load")));
-        for path in ["/exec/x/start", "/services/create", "/containers/web/resize"] {
-            assert_eq!(post(path), What::Nothing, "{path}");
-        }
-        assert_eq!(what(&Method::GET, "/containers/web/json"), What::Nothing);
+/// Returns an event that starts now. The managers fill in the node, and the user name of root on it.
+fn new_event(user: Option<&User>, action: &str, object: String) -> Deed {
+    let from = user.and_then(|user| user.from).map(|from| from.ip().to_canonical().to_string());
+    Deed {
+        at: Some(timestamp(SystemTime::now())),
+        user: user.map(|user| user.client.name.clone()).unwrap_or_default(),
+        from: from.unwrap_or_default(),
+        action: action.to_owned(),
+        object,
+        ..Deed::default()
     }
+}
 
-    #[test]
-    fn who_may_only_look_is_recorded_when_he_wants_more() {
-        let told =
-            |method, path| refused(&method, path).map(|(action, object)| action + " " + &object);
-        let read = told(Method::GET, "/containers/web/archive");
-        assert_eq!(read.as_deref(), Some("read_files container web"));
-        let remove = told(Method::DELETE, "/services/web");
-        assert_eq!(remove.as_deref(), Some("delete /services/web"));
-        assert_eq!(told(Method::GET, "/swarm"), None);
-    }
+fn outcome(status: StatusCode) -> String {
+    let has_failed = status.is_client_error() || status.is_server_error();
+    if has_failed { status.as_u16().to_string() } else { DONE.into() }
 }

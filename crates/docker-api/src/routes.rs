@@ -9,7 +9,7 @@ mod containers;
 mod distribution;
 mod events;
 mod exec;
-mod images;
+pub mod images;
 mod networks;
 mod nodes;
 mod secrets;
@@ -56,6 +56,15 @@ const BODY_MAX: usize = 8 << 20;
 
 /// All routes over `api`.
 pub fn all(api: Api) -> Router {
+    registered()
+        .fallback(unknown)
+        .method_not_allowed_fallback(unknown)
+        .layer(DefaultBodyLimit::max(BODY_MAX))
+        .with_state(api)
+}
+
+/// Returns all routes, without fallbacks or state. Each needs an audit rule in [`crate::record`].
+pub fn registered() -> Router<Api> {
     Router::new()
         .merge(auth::routes())
         .merge(build::routes())
@@ -75,10 +84,6 @@ pub fn all(api: Api) -> Router {
         .merge(system::routes())
         .merge(tasks::routes())
         .merge(volumes::routes())
-        .fallback(unknown)
-        .method_not_allowed_fallback(unknown)
-        .layer(DefaultBodyLimit::max(BODY_MAX))
-        .with_state(api)
 }
 
 /// Docker's calls that are not built are refused by name, all else does not exist.

@@ -14,6 +14,8 @@ use crate::wire::TerminalSize;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerSpec {
+    /// Lower-case hexadecimal digits that the container's ID starts with, at most 32. The rest of the ID is random.
+    pub id_prefix: String,
     /// The name, unique on this node. If empty, it is the first 12 characters of the id.
     pub name: String,
     pub labels: BTreeMap<String, String>,

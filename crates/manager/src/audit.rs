@@ -1,35 +1,36 @@
-//! Who did what. Deeds are gathered in memory and written to the store together, so no change waits for them. If a leader dies,
-//! those of its last moment may be missing.
+//! The audit log. Events are queued in memory and written to the store in batches, so no call waits for them. If a leader
+//! crashes, its most recent events may be lost.
+//!
+//! Events that workers report are untrusted. They have their own share of the queue and of the stored log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_api::time::from_nanos;
-use swarm_api::{AuditPage, Deed, Node, id, level, text};
-use swarm_ca::Caller;
-use swarm_raft_store::{Store, StoreError, View};
+use swarm_api::audit::{DONE, UNKNOWN};
+use swarm_api::{AuditPage, Deed, id, level, text};
+use swarm_raft_store::{Store, StoreError};
 use tokio::sync::Notify;
-use tonic::Status;
-use tonic::transport::server::TcpConnectInfo;
 
 use crate::clock::Clock;
 use crate::level::is_kept;
 use eviction::Eviction;
 
+mod call;
 mod eviction;
 
-/// Deeds that wait to be written. More than these within a moment are counted only.
+pub use call::PendingEvent;
+
+/// Capacity of the queue. Further events are only counted.
 const QUEUE: usize = 4096;
-/// What was refused takes no more of them. It costs nothing to be refused, and nobody shall hide behind it what he does.
+/// Queue length from which failed calls are only counted. Failing is free, and must not hide successful calls.
 const REFUSED: usize = QUEUE / 2;
-/// Deeds of one page, so that it is a small transaction.
-const PAGE: usize = 256;
-/// Bytes of each text. Names are shorter.
+/// Queue length from which workers must retry their reports.
+const REPORTED: usize = QUEUE / 4;
+/// Maximum number of events in one batch, which keeps its transaction small.
+pub(crate) const PAGE: usize = 256;
+/// Maximum length of each text field, in bytes.
 const TEXT_MAX: usize = 400;
-/// What became of a deed whose user has gone before its end.
-const UNKNOWN: &str = "unknown";
-const DONE: &str = "done";
 
 /// In the extensions of a request that another manager has passed on: the id of that node.
 #[derive(Debug, Clone)]
@@ -53,66 +54,32 @@ struct Waiting {
     lost: u64,
 }
 
-/// A deed that is being done. It counts as one of unknown outcome if nobody waits for its end.
-pub(crate) struct Record {
-    recorder: Recorder,
-    deed: Deed,
-}
-
-impl Record {
-    /// It was done, or refused.
-    pub fn end(mut self, refusal: Option<&Status>) {
-        self.deed.outcome = refusal.map_or_else(|| DONE.into(), |why| format!("{:?}", why.code()));
-    }
-}
-
-impl Drop for Record {
-    fn drop(&mut self) {
-        self.recorder.note(std::mem::take(&mut self.deed));
-    }
-}
-
 impl Recorder {
     /// On the node of this id.
     pub fn new(own_id: String) -> Self {
         Self(Arc::new(Shared { own_id, ..Shared::default() }))
     }
 
-    /// Begins to record a request with these `extensions`, which came at `at`.
-    pub(crate) fn begin(
-        &self,
-        view: &View,
-        extensions: &http::Extensions,
-        at: i64,
-        action: &str,
-        object: String,
-    ) -> Record {
-        let caller = extensions.get::<Caller>().unwrap_or(&Caller::Anonymous);
-        let passed_on_by = extensions.get::<PassedOnBy>().map(|PassedOnBy(id)| id.as_str());
-        let remote = extensions.get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
-        let host = |id: &str| view.get::<Node>(id).map_or(id, Node::hostname).to_owned();
-        let user = match caller {
-            Caller::Local => format!("root@{}", host(passed_on_by.unwrap_or(&self.0.own_id))),
-            Caller::Node { node_id, .. } => format!("node@{}", host(node_id)),
-            Caller::Client { client_id } => {
-                let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
-                let client = clients.iter().find(|client| client.id == *client_id);
-                client.map_or(client_id, |client| &client.name).clone()
-            }
-            Caller::Anonymous => String::new(),
-        };
-        let from = remote.map(|remote| remote.ip().to_canonical().to_string()).unwrap_or_default();
-        let at = Some(from_nanos(at));
-        let (action, outcome) = (action.to_owned(), UNKNOWN.to_owned());
-        let deed = Deed { at, user, from, action, object, outcome, ..Deed::default() };
-        Record { recorder: self.clone(), deed }
+    /// Queues all events of a worker's report, or none. Returns `false` if the worker must retry later.
+    ///
+    /// A worker has at most one batch in the queue, so it can neither fill the queue nor keep the store busy.
+    pub(crate) fn accept_report(&self, worker_id: &str, mut events: Vec<Deed>) -> bool {
+        events.iter_mut().for_each(sanitize);
+        let mut waiting = self.0.waiting.lock();
+        let queued = waiting.deeds.iter().filter(|event| event.reported_by == worker_id).count();
+        if waiting.deeds.len() >= REPORTED || queued > 0 && queued + events.len() > PAGE {
+            return false;
+        }
+        let reported = |event| Deed { reported_by: worker_id.to_owned(), ..event };
+        waiting.deeds.extend(events.into_iter().map(reported));
+        drop(waiting);
+        self.0.news.notify_one();
+        true
     }
 
     /// Takes a deed that has come to its end.
     pub fn note(&self, mut deed: Deed) {
-        for told in [&mut deed.user, &mut deed.from, &mut deed.action, &mut deed.object] {
-            text::shorten(told, TEXT_MAX);
-        }
+        sanitize(&mut deed);
         let mut waiting = self.0.waiting.lock();
         // Whoever repeats himself must not push out what others did. While many wait, he may do so by turns.
         let near = if waiting.deeds.len() < PAGE { 1 } else { PAGE };
@@ -131,7 +98,8 @@ impl Recorder {
 
     /// Counts deeds of which nothing else is known.
     pub fn note_lost(&self, count: u64) {
-        self.0.waiting.lock().lost += count;
+        let mut waiting = self.0.waiting.lock();
+        waiting.lost = waiting.lost.saturating_add(count);
     }
 
     /// Waits until there is something to write.
@@ -144,6 +112,11 @@ impl Recorder {
     /// Whether a whole page waits, so that there is no reason to wait for more.
     pub fn has_page(&self) -> bool {
         self.0.waiting.lock().deeds.len() >= PAGE
+    }
+
+    /// Whether more events are queued than a single worker can cause.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.0.waiting.lock().deeds.len() >= 2 * PAGE
     }
 
     /// As many as fit on a page, and how many were lost.
@@ -164,14 +137,24 @@ impl Recorder {
     }
 }
 
+/// Limits the length of every text field and escapes its control characters.
+fn sanitize(event: &mut Deed) {
+    let Deed { at: _, times: _, reported_by: _, user, from, action, object, outcome, node } = event;
+    for field in [user, from, action, object, outcome, node] {
+        text::shorten(field, TEXT_MAX);
+        *field = text::on_one_line(field).into_owned();
+        text::shorten(field, TEXT_MAX);
+    }
+}
+
 fn is_refused(deed: &Deed) -> bool {
     ![DONE, UNKNOWN].contains(&deed.outcome.as_str())
 }
 
 /// All of a deed but when and how often it was done.
-fn what(deed: &Deed) -> [&str; 6] {
-    let Deed { at: _, times: _, user, from, action, object, outcome, node } = deed;
-    [object, action, outcome, user, from, node].map(String::as_str)
+fn what(deed: &Deed) -> [&str; 7] {
+    let Deed { at: _, times: _, user, from, action, object, outcome, node, reported_by } = deed;
+    [object, action, outcome, user, from, node, reported_by].map(String::as_str)
 }
 
 /// Writes a page, and removes what is too old or too much.
@@ -186,7 +169,7 @@ pub(crate) async fn write(
         return Ok(());
     }
     // Looked for here, because nobody else can write during a transaction.
-    let eviction = Eviction::for_room(&view, now, deeds.len());
+    let eviction = Eviction::for_room(&view, now, deeds);
     let id = id::base36(u128::try_from(now).unwrap_or(0), id::ID_LEN);
     let page = AuditPage { id, deeds: deeds.to_vec(), lost, ..AuditPage::default() };
     let written = store.transact(now, |tx| {

@@ -8,7 +8,6 @@ use swarm_api::*;
 use swarm_raft_store::Store;
 use tonic::{Request, Response, Status};
 
-use crate::audit::Recorder;
 use crate::clock::Clock;
 use crate::raft::managers::Managers;
 
@@ -53,12 +52,6 @@ impl Control {
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self { context: ControlContext::new(store, managers, clock) }
     }
-
-    /// Tells `recorder` who changed what.
-    pub(crate) fn recorded_by(mut self, recorder: Recorder) -> Self {
-        self.context.recorder = recorder;
-        self
-    }
 }
 
 /// The whole service: each call is one function.
@@ -71,20 +64,11 @@ macro_rules! control {
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
                 let context = self.context.of(stringify!($call), &request)?;
-                let view = context.store.view();
-                let object = subject::of(request.get_ref(), &view);
-                let record = object.map(|object| {
-                    let now = context.clock.now_nanos();
-                    let (recorder, extensions) = (&context.recorder, request.extensions());
-                    recorder.begin(&view, extensions, now, stringify!($call), object)
+                swarm_api::audit::set_object(&request, |message| {
+                    subject::of(message, &context.store.view()).unwrap_or_default()
                 });
-                drop(view);
                 let answer = $($verb)::+(&context, request.into_inner()).await;
-                let answer: Result<$response, Status> = answer.map_err(Status::from);
-                if let Some(record) = record {
-                    record.end(answer.as_ref().err());
-                }
-                answer.map(Response::new)
+                answer.map(Response::new).map_err(Status::from)
             })*
         }
     };

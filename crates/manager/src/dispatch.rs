@@ -300,7 +300,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
         let session = self.session_of(&request, &request.get_ref().session_id)?;
         tokio::select! {
-            () = drain::drained(&self.shared, request.get_ref()) => {}
+            () = drain::drained(&self.shared, &session.node_id, request.get_ref()) => {}
             () = session.ended.cancelled() => return Err(Status::unavailable(INVALID)),
             () = tokio::time::sleep(DRAIN_MAX) => {
                 return Err(Status::deadline_exceeded("not every node has answered"));

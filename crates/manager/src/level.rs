@@ -1,4 +1,6 @@
-//! Refuses features that a node or manager of an older release would lose, as during an upgrade.
+//! Rejects features that a manager of an older release would lose, as during an upgrade.
+//!
+//! A worker's level never causes a rejection: workers report it themselves, so it only decides which tasks they are given.
 
 use swarm_api::level::Feature;
 use swarm_api::{Node, NodeRole};
@@ -23,13 +25,6 @@ pub(crate) fn refuse_lost<'f>(
 ) -> Result<(), ApiError> {
     let lost = wanted.find_map(|feature| Some((feature, older_manager(view, feature)?)));
     lost.map_or(Ok(()), |(feature, node)| Err(refusal(feature, node)))
-}
-
-/// Refuses a feature that some node does not know, except nodes that are down.
-pub(crate) fn refuse_ignored(view: &View, feature: &Feature) -> Result<(), ApiError> {
-    refuse_lost(view, std::iter::once(feature))?;
-    let older = view.all::<Node>().find(|node| !node.is_down() && !node.knows(feature));
-    older.map_or(Ok(()), |node| Err(refusal(feature, node)))
 }
 
 fn refusal(feature: &Feature, node: &Node) -> ApiError {

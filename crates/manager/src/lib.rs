@@ -38,7 +38,7 @@ pub mod simulation;
 mod usage;
 
 pub use self::leader::seed::ClusterSeed;
-pub use audit::Recorder;
+pub use audit::{PendingEvent, Recorder};
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};
 pub use swarm_raft_store::{
     Change, Commit, DataKeys, Member as ManagerMember, Removal, View, quorum as quorum_of,

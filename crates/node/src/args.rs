@@ -187,6 +187,12 @@ impl Args {
         all.map(|address| address.port().into()).collect()
     }
 
+    /// Returns the additional certificate names of the API and UI ports.
+    pub fn certificate_names(&self) -> Vec<String> {
+        let ports = self.docker_api_tcp.iter().chain(&self.ui_addr);
+        ports.flat_map(|port| port.names.clone()).collect()
+    }
+
     /// Labels by key. The last one of a key wins.
     pub fn label_map(&self) -> BTreeMap<String, String> {
         self.labels.iter().cloned().collect()

@@ -44,7 +44,8 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let routes = local_routes(&host, &membership);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
-    let router = router.counted_by(host.tally.clone());
+    let router = router.counted_by(host.tally.clone()).audited_by(host.audit.clone());
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(host.audit.clone().run()));
     let containers = users_containers(&host).await.context("containers of this host's users")?;
     containers.resume().await;
     let losses = follow_losses(host.guests.clone(), containers.clone());

@@ -2,7 +2,6 @@
 //! are `swarmctl`'s too.
 
 pub mod certificate;
-mod deeds;
 mod facts;
 mod host_socket;
 mod port;

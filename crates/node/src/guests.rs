@@ -51,6 +51,7 @@ fn stored(guest: Guest) -> Stored {
         address: guest.address.map(|address| address.to_string()).unwrap_or_default(),
         name: guest.name,
         aliases: guest.aliases,
+        ..Stored::default()
     }
 }
 

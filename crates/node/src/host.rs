@@ -18,6 +18,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Args;
+use crate::audit::NodeAudit;
 use crate::disk;
 use crate::engine_service::AnswersCell;
 use crate::recover::lock_state_folder;
@@ -70,6 +71,8 @@ pub struct Host {
     pub tally: Tally,
     /// The budgets of all callers, and the threads that serve them.
     pub budgets: Budgets,
+    /// Audit events of the calls that this node serves itself.
+    pub audit: NodeAudit,
     /// Ends the daemon.
     pub cancel: CancellationToken,
     /// Keeps other daemons from the state folder as long as it is open.
@@ -110,6 +113,7 @@ impl Host {
             generic_resources,
             engine,
             manager_routes: ManagerRoutes::absent(NO_CLUSTER),
+            audit: NodeAudit::new(session.subscribe()),
             session,
             duties: watch::Sender::default(),
             fatal: watch::Sender::new(None),

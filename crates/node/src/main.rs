@@ -11,6 +11,7 @@
 
 mod address;
 mod args;
+mod audit;
 mod daemon;
 mod disk;
 mod docker;

@@ -7,7 +7,7 @@ use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, FoundManager, InfoRequest, InfoResponse, InitRequest,
     InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, ListSnapshotsRequest,
     ListSnapshotsResponse, LocalState, ManagerPeer, ManagerPlace, SetManagersRequest,
-    SetManagersResponse, UnlockRequest, UnlockResponse,
+    SetManagersResponse, UnlockRequest, UnlockResponse, audit,
 };
 use swarm_manager::raft::discovery::Announced;
 use tonic::{Request, Response, Status};
@@ -26,6 +26,11 @@ pub struct NodeService {
 impl NodeService {
     pub fn new(membership: Arc<Membership>) -> Self {
         Self { membership }
+    }
+
+    /// Returns the object of audit events for calls that start before the node has a session.
+    fn audited_name(&self) -> String {
+        format!("node {}", self.membership.host.args.node_name())
     }
 
     async fn member(&self) -> Result<Member, Status> {
@@ -57,6 +62,7 @@ impl NodeControl for NodeService {
     }
 
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
+        audit::set_object(&request, |_| self.audited_name());
         // In a task of its own: a client that goes away must not leave half a cluster behind.
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let work = tokio::spawn(async move { membership.init(request).await });
@@ -65,6 +71,7 @@ impl NodeControl for NodeService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        audit::set_object(&request, |_| self.audited_name());
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let work = tokio::spawn(async move { membership.join(request).await });
         let (node_id, role) = work.await.map_err(ended)??;
@@ -85,6 +92,7 @@ impl NodeControl for NodeService {
         &self,
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
+        audit::set_object(&request, |_| self.audited_name());
         let (membership, key) = (self.membership.clone(), request.into_inner().key);
         let work = tokio::spawn(async move { membership.unlock(&key).await });
         work.await.map_err(ended)??;

@@ -63,6 +63,25 @@ fn stages_secrets_and_logs_work_and_only_changed_files_are_sent_again() {
 }
 
 #[test]
+fn a_build_and_a_prune_are_audited_once() {
+    let Some(docker) = start() else { return };
+    docker.cluster.ctl("m1", &["init"]).ok();
+    docker.write(&[("app/Dockerfile", "FROM busybox\nLABEL a=b\n")]);
+    docker.run("docker build -t app:1 app && docker buildx prune -f").ok();
+    let format = "{{.User}}|{{.Action}}|{{.Object}}|{{.Node}}|{{.Outcome}}|{{.Times}}";
+    let events = eventually("the prune is recorded", || {
+        let events = docker.cluster.ctl("m1", &["audit", "--format", format]).ok();
+        if events.contains("prune_build_cache") { Ok(events) } else { Err(events) }
+    });
+    let builds: Vec<&str> = events.lines().filter(|event| event.contains("build")).collect();
+    let expected = [
+        "root@m1|build_image|image app:1|m1|done|1",
+        "root@m1|prune_build_cache|build cache|m1|done|1",
+    ];
+    assert_eq!(builds, expected);
+}
+
+#[test]
 fn results_go_to_folders_archives_and_registries() {
     let Some(docker) = start() else { return };
     let dockerfile = "FROM busybox AS build\n\

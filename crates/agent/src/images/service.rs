@@ -83,6 +83,7 @@ impl Images for ImageService {
         &self,
         request: Request<JoinImagesRequest>,
     ) -> Result<Response<JoinImagesResponse>, Status> {
+        swarm_api::audit::set_object(&request, |request| format!("image {}", request.name));
         let JoinImagesRequest { name, images, amend } = request.into_inner();
         let images = images.into_iter().map(listed).collect();
         let joined = self.engine.images().join(&name, images, amend).await;

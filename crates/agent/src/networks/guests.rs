@@ -95,7 +95,7 @@ mod tests {
         let (_, zone) = NetworkNames::new(&set, &Arc::new(network), "n1");
         let address = "10.0.1.9".parse().unwrap();
         for name in ["db", "c0ffeec0ffee"] {
-            assert_eq!(zone.addresses(name), Some([address].as_slice()), "{name}");
+            assert_eq!(zone.attached(name).unwrap().addresses, [address], "{name}");
         }
         assert!(!zone.addresses("web").unwrap().contains(&address));
         assert_eq!(zone.name_of(address), Some("db"));

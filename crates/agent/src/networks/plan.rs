@@ -251,10 +251,24 @@ fn peers(set: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
                 id: peer.id.clone(),
                 underlay: peer.data_path_addr.parse().ok()?,
                 node_address: attachment.address.parse().ok()?,
-                mtu: Some(peer.data_path_mtu).filter(|mtu| *mtu > 0),
+                mtu: peer_mtu(network, peer.data_path_mtu),
             })
         })
         .collect()
+}
+
+/// Returns how far a peer's reported link MTU may lower the network's MTU on this node.
+///
+/// The report is unverified, so it must not break the network here: it cannot override an explicit MTU, and cannot go below
+/// what real links and IPv6 need.
+fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
+    /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
+    const LINK_MTU_MIN: u32 = 1280;
+    if reported == 0 || !matches!(mtu(network), Ok(None)) {
+        return None;
+    }
+    let carries_ipv6 = network.spec.as_ref().filter(|_| !network.subnet6.is_empty());
+    Some(reported.max(LINK_MTU_MIN + carries_ipv6.map_or(0, |spec| spec.wrapping().1)))
 }
 
 fn mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
@@ -335,6 +349,17 @@ pub(crate) mod tests {
             ..NetworkAssignment::default()
         };
         (set, network)
+    }
+
+    #[test]
+    fn a_peer_s_mtu_cannot_break_the_network_on_this_node() {
+        let (_, mut network) = fixture();
+        network.spec = Some(NetworkSpec::default());
+        assert_eq!([0, 1, 1400].map(|mtu| peer_mtu(&network, mtu)), [None, Some(1280), Some(1400)]);
+        network.subnet6 = "fd00:1::/64".into();
+        assert_eq!(peer_mtu(&network, 1), Some(1390));
+        network.spec.as_mut().unwrap().driver_opts.insert("mtu".into(), "1300".into());
+        assert_eq!(peer_mtu(&network, 1), None);
     }
 
     #[test]

@@ -28,6 +28,26 @@ impl Node {
         self.status.as_ref().is_some_and(|status| status.hostname_taken)
     }
 
+    /// Whether the node reports a different hostname than the one it joined with.
+    pub fn is_renamed(&self) -> bool {
+        !self.joined_as.is_empty() && !self.joined_as.eq_ignore_ascii_case(self.hostname())
+    }
+
+    /// Returns the hostname if others may rely on it: the node joined with it, and no other node had it first. A node can
+    /// report any hostname later.
+    pub fn verified_hostname(&self) -> Option<&str> {
+        (!self.is_renamed() && !self.is_hostname_taken()).then(|| self.hostname())
+    }
+
+    /// Returns a name that the node cannot use to impersonate anything: its verified hostname, or else its ID. Managers are
+    /// trusted with any hostname.
+    pub fn trusted_name(&self) -> &str {
+        match self.role() {
+            NodeRole::Manager => self.hostname(),
+            NodeRole::Worker => self.verified_hostname().unwrap_or(&self.id),
+        }
+    }
+
     /// Last known state; unknown before the node first registered.
     pub fn state(&self) -> NodeState {
         self.status.as_ref().map_or(NodeState::NodeUnknown, |s| s.state())

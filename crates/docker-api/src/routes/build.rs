@@ -108,7 +108,8 @@ async fn fail(lines: &Lines, error: BuildError) -> Result<()> {
     // Clients know it by these words, with a capital.
     let message = error.cause().to_string().replacen("the", "The", 1);
     let detail = json!({ "code": code, "message": message });
-    lines.say(json!({ "errorDetail": detail, "error": message })).await;
+    let line = json!({ "errorDetail": detail, "error": message });
+    lines.fail(axum::http::StatusCode::INTERNAL_SERVER_ERROR, line).await;
     Ok(())
 }
 

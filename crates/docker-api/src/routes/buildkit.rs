@@ -7,6 +7,7 @@ use axum::routing::post;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::record;
 use crate::upgraded::Wish;
 
 /// What both connections carry: HTTP/2 without TLS.
@@ -21,7 +22,7 @@ pub fn routes() -> Router<Api> {
 async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let wish = wish(&mut request)?;
     Ok(wish.grant_as(PROTOCOL, move |connection| async move {
-        let answering = api.buildkit().answer(connection);
+        let answering = api.buildkit().answer(connection, record::buildkit_auditor(api.clone()));
         api.stopping().run_until_cancelled(answering).await;
     }))
 }

@@ -30,6 +30,7 @@ use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::fields::Fields;
 use crate::query::{Filters, Query, TRUTH, is_true};
+use crate::record::Audit;
 
 use self::spec::Wanted;
 
@@ -188,16 +189,22 @@ async fn in_whole(api: &Api, network: &Network, nodes: &[Node]) -> Result<Value>
     Ok(verbose(network, &members))
 }
 
-async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
+async fn create(
+    State(api): State<Api>,
+    audit: Audit,
+    body: Fields,
+) -> Result<(StatusCode, Json<Value>)> {
     let spec = match spec::read(body)? {
         Wanted::OfCluster(spec) => spec,
         Wanted::OfNode(wanted) => {
+            audit.set_object(format!("network {}", wanted.name));
             api.refuse_operator("a network of this node")?;
             let made = api.containers().create_network(wanted).await?;
             tell(&api, "create", &made.id, &made.name);
             return Ok((StatusCode::CREATED, Json(json!({"Id": made.id, "Warning": ""}))));
         }
     };
+    audit.delegate();
     let request = CreateNetworkRequest { spec: Some(spec) };
     let made = ask!(api, create_network, request)?;
     let id = made.network.unwrap_or_default().id;
@@ -205,8 +212,13 @@ async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Jso
     Ok((StatusCode::CREATED, Json(body)))
 }
 
-async fn remove(State(api): State<Api>, Path(reference): Path<String>) -> Result<StatusCode> {
+async fn remove(
+    State(api): State<Api>,
+    audit: Audit,
+    Path(reference): Path<String>,
+) -> Result<StatusCode> {
     let network = find(&api, &reference, "").await?;
+    audit.set_object(format!("network {}", network.name()));
     if is_built_in(&network) {
         let name = network.name();
         let text = format!("{name} is a pre-defined network and cannot be removed");
@@ -218,30 +230,33 @@ async fn remove(State(api): State<Api>, Path(reference): Path<String>) -> Result
         tell(&api, "destroy", &removed.id, &removed.name);
         return Ok(StatusCode::NO_CONTENT);
     }
+    audit.delegate();
     ask!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn connect(
     State(api): State<Api>,
+    audit: Audit,
     Path(reference): Path<String>,
     body: Fields,
 ) -> Result<()> {
     let network = find(&api, &reference, "").await;
-    connect::connect(&api, &reference, network, body).await
+    connect::connect(&api, &audit, &reference, network, body).await
 }
 
 async fn disconnect(
     State(api): State<Api>,
+    audit: Audit,
     Path(reference): Path<String>,
     body: Fields,
 ) -> Result<()> {
     let network = find(&api, &reference, "").await;
-    connect::disconnect(&api, &reference, network, body).await
+    connect::disconnect(&api, &audit, &reference, network, body).await
 }
 
 /// Removes what is not used. The managers know best what is: they refuse to remove it.
-async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
     let mut removed = Vec::new();
@@ -253,6 +268,8 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
             removed.push(gone.name);
         }
     }
+    // The managers record the removal of each cluster network.
+    audit.set_objects("network", &removed);
     for network in of_cluster(&api).await?.iter().filter(|n| goes(n, &filters, until)) {
         let request = RemoveNetworkRequest { network: network.id.clone() };
         match ask!(api.client(), remove_network, request) {

@@ -63,7 +63,8 @@ impl Engine {
         rootfs: Rootfs,
     ) -> Result<Container, EngineError> {
         swarm_room::check(&self.inner.config.root, Level::Full)?;
-        let id = hex::encode(rand::random::<[u8; 32]>());
+        let mut id = spec.id_prefix.clone() + &hex::encode(rand::random::<[u8; 32]>());
+        id.truncate(64);
         if spec.name.is_empty() {
             spec.name = id[..12].to_owned();
         }

@@ -1,5 +1,7 @@
-//! Which deeds go when there are too many. Nobody can push out what others did, nor what he did himself by doing something else
-//! again and again, or being refused.
+//! Evicts audit events when the log is full.
+//!
+//! Events recorded by managers and events reported by workers have separate limits, so a worker never evicts a manager's event.
+//! Within each, only owners with more than an equal share lose events: the oldest ones of their most frequent action.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -10,7 +12,7 @@ use swarm_raft_store::View;
 
 use super::is_refused;
 
-/// All that are kept: some 5 MB in the memory of each manager.
+/// Limit for managers' events, and again for workers' events. Each takes about 5 MB of memory.
 const DEEDS_MAX: usize = 20_000;
 /// So many more go at once, so that not each page costs some of the others.
 const MARGIN: usize = 1024;
@@ -26,25 +28,31 @@ pub struct Eviction {
     pub thinned: Vec<AuditPage>,
 }
 
-/// Whose a deed is: the node that has told of it, the user, and whether he was refused.
+/// The reporting worker, if any, the user, and whether the call failed.
 type Party<'v> = (&'v str, &'v str, bool);
-/// What a party does, by its name.
+/// A party and an action.
 type Habit<'v> = (Party<'v>, &'v str);
 
 fn habit(deed: &Deed) -> Habit<'_> {
-    ((&deed.node, &deed.user, is_refused(deed)), &deed.action)
+    ((&deed.reported_by, &deed.user, is_refused(deed)), &deed.action)
+}
+
+/// Returns the owner that a party's events count against. A worker could invent users, so all of its events count together.
+fn owner(party: Party<'_>) -> Party<'_> {
+    if party.0.is_empty() { party } else { (party.0, "", false) }
 }
 
 impl Eviction {
-    /// Makes room for `more` deeds. What is too old goes, and then the oldest deeds of whoever has most: of what he does most.
-    pub fn for_room(view: &View, now: i64, more: usize) -> Self {
+    /// Selects the events to evict so that `more` fit: expired ones, and then those above their owner's share.
+    pub fn for_room(view: &View, now: i64, more: &[Deed]) -> Self {
         let oldest = now.saturating_sub(i64::try_from(AGE_MAX.as_nanos()).unwrap_or(i64::MAX));
         let oldest = id::base36(u128::try_from(oldest).unwrap_or(0), id::ID_LEN);
         let (outdated, kept): (Vec<&AuditPage>, Vec<&AuditPage>) =
             view.all::<AuditPage>().partition(|page| page.id < oldest);
         let pages = outdated.into_iter().map(|page| page.id.clone()).collect();
         let mut eviction = Self { pages, ..Self::default() };
-        let mut surplus = surplus(&kept, more);
+        let mut surplus = surplus(&kept, more, false);
+        surplus.extend(self::surplus(&kept, more, true));
         for page in kept {
             if surplus.is_empty() {
                 break;
@@ -76,39 +84,50 @@ fn takes_one<'v>(surplus: &mut HashMap<Habit<'v>, usize>, habit: &Habit<'v>) -> 
     true
 }
 
-/// How many deeds of each kind a party loses, so that there is room for `more`.
-fn surplus<'v>(pages: &[&'v AuditPage], more: usize) -> HashMap<Habit<'v>, usize> {
-    let all = more + pages.iter().map(|page| page.deeds.len()).sum::<usize>();
-    if all <= DEEDS_MAX {
+/// Returns how many events of each kind to evict so that `more` fit, among either the workers' or the managers' events.
+fn surplus<'v>(
+    pages: &[&'v AuditPage],
+    more: &[Deed],
+    of_workers: bool,
+) -> HashMap<Habit<'v>, usize> {
+    let is_counted = |deed: &&Deed| deed.reported_by.is_empty() != of_workers;
+    let stored = || pages.iter().flat_map(|page| &page.deeds).filter(is_counted);
+    let added = more.iter().filter(is_counted).count();
+    if added == 0 || stored().count() + added <= DEEDS_MAX {
         return HashMap::new();
     }
     let mut habits: HashMap<Habit<'v>, usize> = HashMap::new();
     let mut parties: HashMap<Party<'v>, usize> = HashMap::new();
-    let mut nodes: HashMap<&str, usize> = HashMap::new();
-    for deed in pages.iter().flat_map(|page| &page.deeds) {
-        let habit = habit(deed);
+    let mut owners: HashMap<Party<'v>, usize> = HashMap::new();
+    for habit in stored().map(habit) {
         *habits.entry(habit).or_default() += 1;
         *parties.entry(habit.0).or_default() += 1;
-        *nodes.entry(&deed.node).or_default() += 1;
+        *owners.entry(owner(habit.0)).or_default() += 1;
     }
-    // What a node tells counts together: it could invent users.
-    let weight = |party: &Party<'v>| {
-        let own = parties.get(party).copied().unwrap_or_default();
-        let told = nodes.get(party.0).copied().unwrap_or_default();
-        (if party.0.is_empty() { own } else { told }, own)
-    };
+    let capacity = DEEDS_MAX.saturating_sub(MARGIN + added);
+    let share = fair_share(owners.values().copied().collect(), capacity);
     let mut habits: Vec<(Habit<'v>, usize)> = habits.into_iter().collect();
-    habits.sort_unstable_by_key(|(habit, count)| Reverse((weight(&habit.0), *count, *habit)));
-    let mut left = all - DEEDS_MAX + MARGIN;
-    let mut surplus = HashMap::new();
-    for (habit, count) in habits {
-        let part = count.min(left);
-        if part > 0 {
-            surplus.insert(habit, part);
+    habits.sort_unstable_by_key(|(habit, count)| Reverse((parties.get(&habit.0), *count, *habit)));
+    let evict = |(habit, count): (Habit<'v>, usize)| {
+        let held = owners.get_mut(&owner(habit.0))?;
+        let evicted = count.min(held.saturating_sub(share));
+        *held -= evicted;
+        (evicted > 0).then_some((habit, evicted))
+    };
+    habits.into_iter().filter_map(evict).collect()
+}
+
+/// Returns the largest per-owner limit under which all `counts` together fit into `capacity`.
+fn fair_share(mut counts: Vec<usize>, mut capacity: usize) -> usize {
+    counts.sort_unstable();
+    for (index, count) in counts.iter().enumerate() {
+        let share = capacity / (counts.len() - index);
+        if *count > share {
+            return share;
         }
-        left -= part;
+        capacity -= count;
     }
-    surplus
+    usize::MAX
 }
 
 #[cfg(test)]
@@ -125,7 +144,7 @@ mod tests {
 
     fn deed(node: &str, user: &str, object: usize, outcome: &str) -> Deed {
         let [node, user, outcome] = [node, user, outcome].map(str::to_owned);
-        Deed { node, user, object: object.to_string(), outcome, ..Deed::default() }
+        Deed { reported_by: node, user, object: object.to_string(), outcome, ..Deed::default() }
     }
 
     async fn write_at(store: &Store, seconds: u64, deeds: &[Deed]) {
@@ -182,7 +201,21 @@ mod tests {
                 write_at(&store, 2 + turn, &many).await;
             }
             assert_eq!(store.view().all::<AuditPage>().next().unwrap().deeds, first);
-            assert_eq!(pages(&store).iter().sum::<usize>(), DEEDS_MAX - MARGIN);
+            // One of the first two events counts against the other limit.
+            assert_eq!(pages(&store).iter().sum::<usize>(), DEEDS_MAX - MARGIN + 1);
         }
+    }
+
+    #[tokio::test]
+    async fn a_worker_evicts_no_manager_event_and_no_other_worker_s_share() {
+        let store = Store::standalone();
+        let mut others = vec![deed("", "admin", 0, "done"); DEEDS_MAX];
+        others.extend(vec![deed("w1", "root@w1", 0, "done"); DEEDS_MAX / 3]);
+        write_at(&store, 1, &others).await;
+        for turn in 0..10 {
+            write_at(&store, 2 + turn, &vec![deed("w2", "admin", 0, "done"); DEEDS_MAX / 8]).await;
+        }
+        assert_eq!(pages(&store)[0], others.len());
+        assert!(pages(&store).iter().sum::<usize>() <= 2 * DEEDS_MAX);
     }
 }

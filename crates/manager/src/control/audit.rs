@@ -1,12 +1,14 @@
-//! Who did what, for admins; and what nodes tell of it.
+//! The audit service: lists events for admins, and accepts the events that nodes report.
 
-use swarm_api::time::to_nanos;
+use swarm_api::audit::UNKNOWN;
+use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::*;
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
 use tonic::{Request, Response, Status};
 
-use crate::audit::Recorder;
+use crate::audit::{PAGE, Recorder};
+use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
@@ -16,6 +18,7 @@ pub struct AuditService {
     pub store: Store,
     pub managers: Managers,
     pub recorder: Recorder,
+    pub clock: Clock,
 }
 
 #[tonic::async_trait]
@@ -33,23 +36,59 @@ impl audit_server::Audit for AuditService {
         request: Request<ReportDeedsRequest>,
     ) -> Result<Response<ReportDeedsResponse>, Status> {
         let node_id = calling_node(&request)?;
-        let caller = request.extensions().get::<Caller>();
-        let is_manager = matches!(caller, Some(Caller::Node { role: NodeRole::Manager, .. }));
         let view = self.store.view();
-        let node = view.get::<Node>(&node_id).map_or(node_id.as_str(), Node::hostname).to_owned();
-        let ReportDeedsRequest { deeds, lost } = request.into_inner();
-        // Whoever uses a socket of a node is known there by no other name.
-        let root = format!("root@{node}");
-        // A manager also passes on what was asked of itself, which no engine did.
-        let is_own = |deed: &Deed| is_manager && deed.node.is_empty();
-        for deed in deeds {
-            let user = if deed.user.is_empty() { root.clone() } else { deed.user.clone() };
-            let node = if is_own(&deed) { String::new() } else { node.clone() };
-            self.recorder.note(Deed { user, node, ..deed });
+        let node = view.get::<Node>(&node_id).ok_or(ApiError::NodeRemoved(node_id))?;
+        // A demoted node may still have a manager's certificate.
+        let caller = request.extensions().get::<Caller>();
+        let is_manager = matches!(caller, Some(Caller::Node { role: NodeRole::Manager, .. }))
+            && node.role() == NodeRole::Manager;
+        let report = request.into_inner();
+        if report.deeds.len() > PAGE {
+            return Err(Status::invalid_argument(format!("a report has at most {PAGE} events")));
         }
-        self.recorder.note_lost(lost);
+        if is_manager {
+            report.deeds.into_iter().for_each(|event| self.recorder.note(complete(node, event)));
+            self.recorder.note_lost(report.lost);
+        } else {
+            let events = attribute(node, report, self.clock.now_nanos());
+            if !self.recorder.accept_report(&node.id, events) {
+                return Err(Status::resource_exhausted("the audit queue is full: retry later"));
+            }
+        }
         Ok(Response::new(ReportDeedsResponse {}))
     }
+}
+
+/// Fills in the node and the user that the reporting node left empty. Users of its sockets have no name but root.
+fn complete(node: &Node, mut event: Deed) -> Deed {
+    if event.node.is_empty() {
+        node.trusted_name().clone_into(&mut event.node);
+    }
+    if event.user.is_empty() {
+        event.user = format!("root@{}", event.node);
+    }
+    event
+}
+
+/// Returns a worker's events, attributed to that worker whatever they claim.
+fn attribute(worker: &Node, report: ReportDeedsRequest, now: i64) -> Vec<Deed> {
+    // An event instead of the log's own counter, which does not say who lost events.
+    let overflow = (report.lost > 0).then(|| Deed {
+        action: "drop_audit_events".into(),
+        outcome: UNKNOWN.into(),
+        times: u32::try_from(report.lost).unwrap_or(u32::MAX),
+        ..Deed::default()
+    });
+    let attribute = |mut event: Deed| {
+        event.node.clear();
+        // Client names have no `@`: this would be root on another node, or another node itself.
+        if event.user.contains('@') {
+            event.user.clear();
+        }
+        event.at = Some(from_nanos(event.at.as_ref().map_or(now, to_nanos).clamp(0, now.max(0))));
+        complete(worker, event)
+    };
+    report.deeds.into_iter().chain(overflow).map(attribute).collect()
 }
 
 fn list(view: &View, request: &ListDeedsRequest) -> ListDeedsResponse {

@@ -15,7 +15,6 @@ use tonic::{Request, Status};
 pub use base_version::Wanted;
 
 use super::operator;
-use crate::audit::Recorder;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
@@ -34,15 +33,12 @@ pub(crate) struct ControlContext {
     replica_read: Option<ReplicaRead>,
     /// Who asks, if it is a client.
     pub(super) client: Option<ApiClient>,
-    /// Is told who changed what.
-    pub(super) recorder: Recorder,
 }
 
 impl ControlContext {
     pub(crate) fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         let (request, replica_read, client) = (String::new(), None, None);
-        let recorder = Recorder::default();
-        Self { store, managers, clock, request, replica_read, client, recorder }
+        Self { store, managers, clock, request, replica_read, client }
     }
 
     /// The context of one request of the kind `call`, under the id that the client sent along.
@@ -61,8 +57,7 @@ impl ControlContext {
         };
         let (store, managers, clock) =
             (self.store.clone(), self.managers.clone(), self.clock.clone());
-        let recorder = self.recorder.clone();
-        Ok(Self { store, managers, clock, request, replica_read, client, recorder })
+        Ok(Self { store, managers, clock, request, replica_read, client })
     }
 
     /// A copy of the cluster as `view` shows it: the same rules hold there, and what is written changes nothing else.
@@ -75,7 +70,6 @@ impl ControlContext {
             request: String::new(),
             replica_read: None,
             client: self.client.clone(),
-            recorder: Recorder::default(),
         }
     }
 

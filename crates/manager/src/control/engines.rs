@@ -124,14 +124,16 @@ fn told(status: Status, say: impl FnOnce(String) -> String) -> Status {
 
 /// The task whose container has this name or id.
 fn named<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
-    let task = find::by_container_name(view, reference)
-        .filter(|task| task.full_name() == reference)
-        .or_else(|| by_container_id(view, reference));
+    let by_name = find::by_container_name(view, reference);
+    let task = match by_name.filter(|task| task.full_name() == reference) {
+        Some(task) => Some(task),
+        None => by_container_id(view, reference)?,
+    };
     task.ok_or_else(|| ApiError::NotFound(format!("no such container: {reference}")))
 }
 
 /// The task that a user means: by its own name or id, by those of its container, or by a service that has only this one.
-fn meant<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
+pub(crate) fn meant<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
     if let Some(task) = find::by_container_name(view, reference) {
         return Ok(task);
     }
@@ -139,7 +141,7 @@ fn meant<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
         Ok((_, Some(task))) => Ok(task),
         Ok((service, None)) => only_task(view, service),
         Err(ApiError::NotFound(text)) => {
-            by_container_id(view, reference).ok_or(ApiError::NotFound(text))
+            by_container_id(view, reference)?.ok_or(ApiError::NotFound(text))
         }
         Err(error) => Err(error),
     }
@@ -158,12 +160,24 @@ fn place(view: &View, task: &Task) -> Result<TaskContainer, ApiError> {
     }
 }
 
-fn by_container_id<'v>(view: &'v View, id: &str) -> Option<&'v Task> {
+/// Returns the task whose container ID starts with `id`. Fails if there are several.
+fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, ApiError> {
+    if id.len() < ID_MIN {
+        return Ok(None);
+    }
     let has_id = |task: &&Task| {
         let container = task.status.as_ref().and_then(|status| status.container.as_ref());
         container.is_some_and(|container| container.container_id.starts_with(id))
     };
-    if id.len() < ID_MIN { None } else { view.all::<Task>().find(has_id) }
+    let mut tasks = view.all::<Task>().filter(has_id);
+    match (tasks.next(), tasks.next()) {
+        (Some(first), Some(second)) => Err(ApiError::Invalid(format!(
+            "container ID {id} is ambiguous: use a container name, such as {} or {}",
+            first.full_name(),
+            second.full_name()
+        ))),
+        (task, _) => Ok(task),
+    }
 }
 
 /// The only task of the service that runs. An error that lists them if there are several, or says why there is none.
@@ -267,6 +281,14 @@ mod tests {
         }
         let found = place(&view, meant(&view, "web.2").unwrap()).unwrap();
         assert_eq!((&*found.node_id, &*found.container_id), ("n1", "c0ffee000002"));
+    }
+
+    #[tokio::test]
+    async fn an_ambiguous_container_id_is_an_error() {
+        let tasks = ["t1", "t2"].map(|id| task(id, 1, TaskState::Running));
+        let view = view(tasks.into()).await;
+        let error = named(&view, "c0ffee000001").unwrap_err().to_string();
+        assert!(error.contains("is ambiguous"), "{error}");
     }
 
     #[tokio::test]

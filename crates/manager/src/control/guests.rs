@@ -4,7 +4,7 @@
 use prost::Message;
 use swarm_api::object::Stored;
 use swarm_api::{
-    Driver, Guest, HostGuestsRequest, HostGuestsResponse, Network, Node, RefusedGuest,
+    Driver, Guest, HostGuestsRequest, HostGuestsResponse, Network, Node, NodeRole, RefusedGuest,
     guests_server, level, name,
 };
 use swarm_raft_store::{Store, Transaction, View};
@@ -20,6 +20,10 @@ use crate::reconcile::Connector;
 
 /// Encoded bytes of a node's guests, which every manager keeps: some thousand of them.
 const GUESTS_BYTES_MAX: usize = 128 << 10;
+/// Maximum number of attachments per node. Admission compares them pairwise.
+const GUESTS_MAX: usize = 2048;
+/// Length of a container ID, in hexadecimal digits.
+const ID_DIGITS: usize = 64;
 
 /// The service for nodes.
 pub struct GuestService {
@@ -46,7 +50,7 @@ impl GuestService {
     }
 
     /// Writes down the guests of a node, and gives the new ones their addresses.
-    pub(super) async fn host(
+    pub(crate) async fn host(
         &self,
         node_id: &str,
         request: HostGuestsRequest,
@@ -56,6 +60,12 @@ impl GuestService {
             return Err(ApiError::Invalid(format!(
                 "node {node_id} has too many containers in networks of the cluster: they are \
                  described with {bytes} bytes, of which at most {GUESTS_BYTES_MAX} are taken"
+            )));
+        }
+        if request.guests.len() > GUESTS_MAX {
+            return Err(ApiError::Invalid(format!(
+                "node {node_id} has too many containers in attachable networks: the limit is \
+                 {GUESTS_MAX} attachments"
             )));
         }
         let mut connector = self.connector.lock().await;
@@ -89,7 +99,7 @@ fn decide(
         match admitted(&view, node, guest, &wanted) {
             Ok(admitted) => {
                 asked.push(guest);
-                wanted.push(admitted);
+                wanted.push(Guest { claimed_at: claimed_at(&view, node, &admitted), ..admitted });
             }
             Err(error) => refused.push(refusal(guest, error)),
         }
@@ -112,14 +122,42 @@ fn decide(
     Ok(HostGuestsResponse { edition, guests, refused, outdated: false })
 }
 
+/// Returns the store version from which the container has had its current names. Any change of them starts a new claim.
+fn claimed_at(view: &View, node: &Node, guest: &Guest) -> u64 {
+    let is_same = |stored: &&Guest| {
+        (&stored.container_id, &stored.network_id, &stored.name, &stored.aliases)
+            == (&guest.container_id, &guest.network_id, &guest.name, &guest.aliases)
+    };
+    node.guests.iter().find(is_same).map_or(view.version() + 1, |stored| stored.claimed_at)
+}
+
+/// Validates the container's ID, name and aliases.
+fn check_names(node: &Node, guest: &Guest) -> Result<(), ApiError> {
+    let id = &guest.container_id;
+    if !(1..=ID_DIGITS).contains(&id.len()) || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let text = format!("invalid container ID: expected up to {ID_DIGITS} hexadecimal digits");
+        return Err(ApiError::Invalid(text));
+    }
+    for name in std::iter::once(&guest.name).chain(&guest.aliases) {
+        name::hostname(name).map_err(|error| ApiError::Invalid(error.to_string()))?;
+    }
+    let is_new = |alias: &String| !node.guests.iter().any(|had| had.aliases.contains(alias));
+    let dotted = guest.aliases.iter().find(|alias| alias.contains('.') && is_new(alias));
+    match dotted.filter(|_| node.role() == NodeRole::Worker) {
+        Some(alias) => Err(ApiError::Denied(format!(
+            "alias {alias} is not allowed on a worker, because it would shadow an external domain \
+             name: use an alias without dots, a service, or a container on a manager"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// The guest with the network's id, if it may be there. `others` were admitted before.
 fn admitted(view: &View, node: &Node, guest: &Guest, others: &[Guest]) -> Result<Guest, ApiError> {
     let is_in = |other: &Guest, network_id: &str| {
         other.container_id == guest.container_id && other.network_id == network_id
     };
-    let names = std::iter::once(&guest.name).chain(&guest.aliases);
-    let wrong = |error: name::NameError| ApiError::Invalid(error.to_string());
-    names.into_iter().try_for_each(|name| name::hostname(name)).map_err(wrong)?;
+    check_names(node, guest)?;
     // Whatever has become of the network since, it is there for those who are in it.
     let is_known = node.guests.iter().any(|had| is_in(had, &guest.network_id));
     if is_known && !others.iter().any(|other| is_in(other, &guest.network_id)) {

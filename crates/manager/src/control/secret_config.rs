@@ -8,7 +8,7 @@ use swarm_raft_store::View;
 use super::context::{ControlContext, Wanted};
 use super::{operator, users};
 use crate::error::ApiError;
-use crate::level::refuse_ignored;
+use crate::level::refuse_lost;
 
 /// A secret or a config.
 pub trait SecretOrConfig: Wanted {
@@ -86,7 +86,7 @@ pub async fn create<T: SecretOrConfig>(
     context
         .write_once(|tx| {
             if !new.template_driver().is_empty() {
-                refuse_ignored(tx.view(), &TEMPLATE_DRIVER)?;
+                refuse_lost(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
             }
             Ok(tx.create(new.clone())?)
         })

@@ -46,6 +46,7 @@ pub async fn change(
     let references: Vec<String> =
         made.iter().map(|made| made.id.clone()).chain(references).collect();
     let written = context.write_once(|tx| {
+        let before = tx.view().clone();
         for request in &removed {
             remove_one(tx, &request.service)?;
         }
@@ -57,7 +58,7 @@ pub async fn change(
         for update in &updates {
             ids.push(update.carry_out(context, tx, now)?);
         }
-        ids.iter().try_for_each(|id| ports::refuse_conflicts(tx.view(), id))?;
+        ids.iter().try_for_each(|id| ports::refuse_conflicts(&before, tx.view(), id))?;
         Ok(ids)
     });
     // An earlier attempt of the same request may have made the change.

@@ -9,7 +9,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::audit::Recorder;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::cluster_keys::ManagerKeys;
@@ -21,13 +20,12 @@ const AHEAD: usize = 2;
 pub struct SnapshotService {
     replica: Replica,
     clock: Clock,
-    recorder: Recorder,
 }
 
 impl SnapshotService {
-    /// Saves what `replica` holds, and tells `recorder` for whom.
-    pub fn new(replica: Replica, clock: Clock, recorder: Recorder) -> Self {
-        Self { replica, clock, recorder }
+    /// Saves what `replica` holds.
+    pub fn new(replica: Replica, clock: Clock) -> Self {
+        Self { replica, clock }
     }
 }
 
@@ -41,11 +39,9 @@ impl snapshots_server::Snapshots for SnapshotService {
         &self,
         request: Request<SaveSnapshotRequest>,
     ) -> Result<Response<Pieces>, Status> {
+        audit::set_object(&request, |_| "cluster".into());
         self.replica.read_barrier().await.map_err(ApiError::from)?;
         let view = self.replica.store().view();
-        let (extensions, now) = (request.extensions(), self.clock.now_nanos());
-        let what = "cluster".to_owned();
-        self.recorder.begin(&view, extensions, now, "save_snapshot", what).end(None);
         let key = ManagerKeys::of(&view).and_then(|keys| keys.recovery_key);
         let key = key.ok_or_else(|| Status::internal("the cluster has no recovery key"))?;
         let cover = self.replica.cover(&view, self.clock.now_nanos());

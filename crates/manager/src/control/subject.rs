@@ -91,15 +91,15 @@ fn services(view: &View, asked: &ChangeServicesRequest) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::authorize::{Audience, audience};
+    use crate::identity::authorize::{Effect, effect};
 
     #[test]
-    fn every_call_that_changes_something_is_recorded() {
+    fn every_audited_control_call_names_its_object() {
         let calls = swarm_api::rpc::all();
         let control = calls.iter().filter(|rpc| rpc.service == "Control");
-        for rpc in control.filter(|rpc| !rpc.path.ends_with("/SimulateChange")) {
+        for rpc in control {
             let call = rpc.path.rsplit('/').next().unwrap();
-            let changes = audience(&rpc.path) != Some(Audience::Viewers);
+            let changes = effect(&rpc.path) == Some(Effect::Audited);
             let is_recorded = RECORDED.contains(&format!("{call}Request").as_str());
             assert_eq!(changes, is_recorded, "{call}");
         }

@@ -21,6 +21,8 @@ const PART_MAX: usize = 4 << 10;
 const KEYS_MAX: usize = 4;
 /// Bytes of a key.
 const KEY_BYTES: usize = 32;
+/// Maximum length of an OS or architecture name, in bytes.
+const PLATFORM_MAX: usize = 32;
 /// No host has more; sums over all nodes stay far from overflowing.
 const NANO_CPUS_MAX: i64 = 1_000_000 * 1_000_000_000;
 const MEMORY_MAX: i64 = 1 << 50;
@@ -35,6 +37,13 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
         )));
     }
     name::host(&description.hostname).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    check_keys(&description.tunnel_keys)?;
+    if !description.platform.iter().flat_map(|p| [&p.os, &p.architecture]).all(|w| is_word(w)) {
+        return Err(ApiError::Invalid(format!(
+            "invalid platform: OS and architecture must each be at most {PLATFORM_MAX} letters, \
+             digits or underscores"
+        )));
+    }
     let addr = &description.data_path_addr;
     if !addr.is_empty() && !addr.parse().is_ok_and(is_of_a_host) {
         let text = format!("data-path address {addr:?} is not a host's: want one of IPv4");
@@ -49,6 +58,11 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
     } else {
         Err(ApiError::Invalid("the node says that it has impossible resources".into()))
     }
+}
+
+/// Hostname templates can put the platform into DNS names, so it must not contain dots.
+fn is_word(text: &str) -> bool {
+    text.len() <= PLATFORM_MAX && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 /// Tunnels between nodes go over IPv4 only: one node elsewhere would keep the others from setting up the networks that it is in.
@@ -83,9 +97,14 @@ pub(super) fn is_short(part: &impl Message) -> bool {
     part.encoded_len() <= PART_MAX
 }
 
-/// Whether these can be a node's keys.
-pub(super) fn are_keys(keys: &[TunnelKey]) -> bool {
-    keys.len() <= KEYS_MAX && keys.iter().all(|key| key.public.len() == KEY_BYTES)
+/// Rejects too many or malformed WireGuard keys. Every other node receives them and keeps state for each.
+fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
+    if keys.len() <= KEYS_MAX && keys.iter().all(|key| key.public.len() == KEY_BYTES) {
+        return Ok(());
+    }
+    Err(ApiError::Invalid(format!(
+        "invalid WireGuard keys: a node has at most {KEYS_MAX}, of {KEY_BYTES} bytes each"
+    )))
 }
 
 /// Refuses keys that another node has announced: what is encrypted for that one would go to this one. A host that joined again
@@ -96,6 +115,7 @@ pub(super) fn refuse_foreign_keys(
     keys: &[TunnelKey],
     remote: Option<IpAddr>,
 ) -> Result<(), ApiError> {
+    check_keys(keys)?;
     let has = |one: &Node, key: &TunnelKey| {
         let known = one.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
         known.iter().any(|known| known.public == key.public)
@@ -244,7 +264,7 @@ mod tests {
     #[test]
     fn keys_are_few_and_of_their_length() {
         let key = |length| TunnelKey { public: vec![0; length], epoch: 1 };
-        assert!(are_keys(&[key(32), key(32)]));
-        assert!(!are_keys(&[key(31)]) && !are_keys(&vec![key(32); 100]));
+        assert!(check_keys(&[key(32), key(32)]).is_ok());
+        assert!(check_keys(&[key(31)]).is_err() && check_keys(&vec![key(32); 100]).is_err());
     }
 }

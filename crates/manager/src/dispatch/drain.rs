@@ -18,9 +18,17 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Returns once every node on the task's networks has applied what the store says of its service now. Also a node that has
 /// no session is waited for, until it is declared down: its daemon restarts, or has yet to find a new leader, and meanwhile
 /// its tables lead people where they did before.
-pub(super) async fn drained(shared: &Shared, request: &AwaitDrainedRequest) {
-    let networks: BTreeSet<&String> = request.network_ids.iter().collect();
+///
+/// Each call makes other nodes' assignments be recomputed, so `node_id` may ask only about its own services and networks.
+pub(super) async fn drained(shared: &Shared, node_id: &str, request: &AwaitDrainedRequest) {
     let view = shared.store.view();
+    let Some(caller) = view.get::<Node>(node_id) else { return };
+    if !view.tasks_of_node(node_id).any(|task| task.service_id == request.service_id) {
+        return;
+    }
+    let own = networks_of(&view, caller);
+    let networks: BTreeSet<&String> =
+        request.network_ids.iter().filter(|id| own.contains(*id)).collect();
     let is_on = |node: &&Node| networks_of(&view, node).iter().any(|id| networks.contains(id));
     let concerned = view.all::<Node>().filter(is_on).map(|node| node.id.as_str());
     let services = BTreeSet::from([request.service_id.clone()]);

@@ -223,6 +223,7 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
         names: if has_container(view, task) { names.collect() } else { Vec::new() },
         ready,
         starting,
+        ..Backend::default()
     }
 }
 
@@ -260,7 +261,7 @@ fn hostname_of(view: &View, task: &Task) -> String {
         task_name: task.full_name(),
         task_slot: if task.slot == 0 { task.node_id.clone() } else { task.slot.to_string() },
         node_id: task.node_id.clone(),
-        node_hostname: node.map_or_else(String::new, |node| node.hostname().to_owned()),
+        node_hostname: node.map_or_else(String::new, |node| node.trusted_name().to_owned()),
         os: platform.os,
         architecture: platform.architecture,
     };

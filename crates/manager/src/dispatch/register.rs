@@ -219,7 +219,7 @@ pub(super) async fn note(
         if let Some(tls) = heard.tls.as_ref().filter(|tls| claim::is_short(*tls)) {
             fresh.description.get_or_insert_default().tls = Some(tls.clone());
         }
-        if !heard.tunnel_keys.is_empty() && claim::are_keys(&heard.tunnel_keys) {
+        if !heard.tunnel_keys.is_empty() {
             fresh.description.get_or_insert_default().tunnel_keys.clone_from(&heard.tunnel_keys);
         }
         let known = fresh.status.as_ref().map_or(0, |s| s.clock_skew_ms);

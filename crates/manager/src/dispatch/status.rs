@@ -6,7 +6,7 @@ use std::time::Duration;
 use prost::Message;
 use swarm_api::time::from_nanos;
 use swarm_api::{
-    EndReason, NetworkAttachment, RefusedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate,
+    EndReason, NetworkAttachment, RefusedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate, id,
 };
 use swarm_raft_store::{Store, StoreError, Transaction};
 use tokio::sync::{mpsc, oneshot};
@@ -160,6 +160,13 @@ fn accepted(task: &Task, status: &TaskStatus) -> TaskStatus {
     status.host_ports.retain(|port| port.encoded_len() <= PORT_BYTES_MAX);
     if status.container.as_ref().is_some_and(|c| c.encoded_len() > CONTAINER_BYTES_MAX) {
         status.container = None;
+    }
+    let prefix = id::container_prefix(&task.id);
+    if let Some(container) = &mut status.container
+        && !container.container_id.starts_with(&prefix)
+    {
+        // The ID could be another task's, and would redirect `exec` and DNS lookups to this node.
+        container.container_id.clear();
     }
     status.connected.retain(|id| task.networks.iter().any(|own| own.network_id == *id));
     status

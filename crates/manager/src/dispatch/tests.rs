@@ -16,6 +16,7 @@ use tonic::{Code, Request};
 use super::*;
 use crate::reconcile::tests::World;
 
+mod containment;
 mod content;
 mod draining;
 mod registering;

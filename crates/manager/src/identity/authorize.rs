@@ -10,7 +10,7 @@ use swarm_raft_store::{Store, View};
 use tonic::body::Body;
 use tonic::{Request, Status};
 
-use crate::audit::Recorder;
+use crate::audit::{PendingEvent, Recorder};
 use crate::clock::Clock;
 use crate::error::ApiError;
 
@@ -18,7 +18,7 @@ mod guard;
 mod rules;
 
 pub use guard::AuthService;
-pub use rules::audience;
+pub use rules::{Effect, audience, effect};
 
 /// Who may make a call.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -95,21 +95,32 @@ impl Authorizer {
         }
     }
 
-    /// Refuses a call that its caller may not make.
-    pub fn check(&self, request: &http::Request<Body>) -> Result<(), Status> {
+    /// Rejects a call that its caller may not make. Returns the audit event of an audited call, to be finished with the response.
+    ///
+    /// A client's denied call is recorded whatever its effect.
+    pub fn check(&self, request: &mut http::Request<Body>) -> Result<Option<PendingEvent>, Status> {
         let path = request.uri().path();
         let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
         let Some(audience) = audience(path) else {
             return Err(Status::unimplemented(format!("there is no call {path} here")));
         };
         let verdict = self.judge_call(caller, audience, path);
-        if let (Err(refusal), Caller::Client { .. }) = (&verdict, caller) {
-            let (view, now) = (self.store.view(), self.clock.now_nanos());
-            let (extensions, action) = (request.extensions(), action(path));
-            let record = self.recorder.begin(&view, extensions, now, &action, String::new());
-            record.end(Some(refusal));
+        let is_recorded = match verdict {
+            Ok(()) => matches!(effect(path), Some(Effect::Audited | Effect::AuditedFirst)),
+            Err(_) => matches!(caller, Caller::Client { .. }),
+        };
+        if !is_recorded {
+            return verdict.map(|()| None);
         }
-        verdict
+        let origin = self.recorder.origin(&self.store.view(), request.extensions());
+        let event = self.recorder.begin(request, origin, self.clock.now_nanos());
+        match verdict {
+            Ok(()) => Ok(Some(event)),
+            Err(denial) => {
+                event.fail(&denial);
+                Err(denial)
+            }
+        }
     }
 
     /// The release of the node, if it is older than this manager's.
@@ -117,18 +128,6 @@ impl Authorizer {
         let view = self.store.view();
         view.get::<Node>(node_id).filter(|node| !node.is_present()).map(Node::release)
     }
-}
-
-/// The call at `path` as records have it: `create_service`.
-fn action(path: &str) -> String {
-    let mut action = String::new();
-    for letter in path.rsplit('/').next().unwrap_or_default().chars() {
-        if letter.is_ascii_uppercase() && !action.is_empty() {
-            action.push('_');
-        }
-        action.push(letter.to_ascii_lowercase());
-    }
-    action
 }
 
 /// The client of this id, if it may still call.

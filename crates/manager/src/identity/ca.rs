@@ -53,6 +53,7 @@ impl NodeCa {
     async fn issue(
         &self,
         request: IssueCertificateRequest,
+        audited: &audit::ObjectName,
     ) -> Result<IssueCertificateResponse, ApiError> {
         name::host(&request.hostname).map_err(|e| ApiError::Invalid(e.to_string()))?;
         let now = self.clock.now();
@@ -64,6 +65,8 @@ impl NodeCa {
         }
         if self.store.view().get::<Node>(&node_id).is_none() {
             self.refuse_flood(now)?;
+            // An anonymous call is audited only if it has an object. The join rate therefore bounds these events.
+            audited.set(format!("node {}", request.hostname));
         }
         let issued = self.store.transact(self.clock.now_nanos(), |tx| {
             let view = tx.view().clone();
@@ -198,7 +201,8 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
         description: Some(description),
         status: Some(NodeStatus::default()),
         certificate: Some(certificate),
-        joined_as: hostname.to_owned(),
+        // Never empty: that would make any later hostname count as verified.
+        joined_as: if hostname.is_empty() { node_id } else { hostname }.to_owned(),
         ..Node::default()
     }
 }
@@ -230,7 +234,8 @@ impl node_ca_server::NodeCa for NodeCa {
         &self,
         request: Request<IssueCertificateRequest>,
     ) -> Result<Response<IssueCertificateResponse>, Status> {
-        Ok(Response::new(self.issue(request.into_inner()).await?))
+        let audited = request.extensions().get().cloned().unwrap_or_default();
+        Ok(Response::new(self.issue(request.into_inner(), &audited).await?))
     }
 
     async fn renew_certificate(
@@ -247,6 +252,7 @@ impl node_ca_server::NodeCa for NodeCa {
     ) -> Result<Response<IssueApiCertificateResponse>, Status> {
         let node_id = calling_node(&request)?;
         let (view, now) = (self.store.view(), self.clock.now());
-        Ok(Response::new(api_port::issue(&view, &node_id, request.into_inner(), now)?))
+        let remote = request.remote_addr().map(|remote| remote.ip());
+        Ok(Response::new(api_port::issue(&view, &node_id, remote, request.into_inner(), now)?))
     }
 }

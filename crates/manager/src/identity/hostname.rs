@@ -68,7 +68,10 @@ fn reads_as_another(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
     let is_plain = name::hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
-    !hostname.is_empty() && (!is_plain || is_id)
+    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix. A name at join may match one by chance.
+    let abbreviates = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
+    let is_id_prefix = node.is_renamed() && view.all::<Node>().any(abbreviates);
+    !hostname.is_empty() && (!is_plain || is_id || is_id_prefix)
 }
 
 /// Whether the node joined under this name. That is not known of nodes that joined an older release.

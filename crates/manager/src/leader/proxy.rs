@@ -132,12 +132,15 @@ where
 
     async fn answer_here(
         &mut self,
-        request: Request<Body>,
+        mut request: Request<Body>,
         term: CancellationToken,
     ) -> Result<Response<Body>, Status> {
-        self.authorizer.check(&request)?;
-        let answer = within(&term, self.inner.call(request)).await?;
-        Ok(until(term, answer.unwrap_or_else(|never| match never {})))
+        let event = self.authorizer.check(&mut request)?;
+        let Ok(answer) = within(&term, self.inner.call(request)).await?;
+        if let Some(event) = event {
+            event.finish(&answer);
+        }
+        Ok(until(term, answer))
     }
 }
 

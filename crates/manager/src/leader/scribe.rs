@@ -34,7 +34,7 @@ impl Scribe {
             self.recorder.news().await;
             let (deeds, lost) = self.recorder.take();
             match self.pass_on(&deeds, lost).await {
-                Ok(()) if self.recorder.has_page() => continue,
+                Ok(()) if self.recorder.has_backlog() => continue,
                 Ok(()) => {}
                 Err(error) => {
                     tracing::debug!(error, "what was done is not written down yet");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use swarm_api::{
-    LogSelector, PublishLogsMessage, Service, SubscribeLogsMessage, SubscribeLogsRequest,
+    LogSelector, Node, PublishLogsMessage, Service, SubscribeLogsMessage, SubscribeLogsRequest,
     SubscriptionMessage, Task, id, text,
 };
 use swarm_raft_store::{ResolveError, Store, View};
@@ -112,7 +112,8 @@ impl Broker {
             lines.map(|lines| (lines, subscription.sink()))
         };
         let Some((messages, sink)) = accepted else { return false };
-        let batch = SubscribeLogsMessage { messages, gaps: sound_gaps(message.gaps) };
+        let gaps = sound_gaps(&self.shared.store.view(), node_id, message.gaps);
+        let batch = SubscribeLogsMessage { messages, gaps };
         let empty = batch.messages.is_empty() && batch.gaps.is_empty();
         // A slow reader slows its nodes down, and nobody else.
         if !empty && sink.send(batch).await.is_err() {
@@ -135,12 +136,13 @@ impl Broker {
     }
 }
 
-/// What a node says that is missing, each on a line of its own.
-fn sound_gaps(mut gaps: Vec<String>) -> Vec<String> {
+/// Limits a node's warnings and attributes each to the node, so that it cannot pass for a manager's or another node's.
+fn sound_gaps(view: &View, node_id: &str, mut gaps: Vec<String>) -> Vec<String> {
+    let node = view.get::<Node>(node_id).map_or(node_id, Node::trusted_name);
     gaps.truncate(GAPS_MAX);
     for gap in &mut gaps {
         text::shorten(gap, GAP_BYTES);
-        *gap = text::on_one_line(gap).into_owned();
+        *gap = format!("node {node} reports: {}", text::on_one_line(gap));
     }
     gaps
 }

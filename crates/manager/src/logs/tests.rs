@@ -152,6 +152,7 @@ async fn what_a_node_says_begins_no_line_of_its_own_and_floods_nobody() {
     let (lines, gaps) = drain(messages).await;
     assert_eq!(lines, ["true db.1.t9@n2 | forged"]);
     assert_eq!(gaps.len(), 16);
+    assert!(gaps.iter().all(|gap| gap.starts_with("node n1 reports: ")), "{gaps:?}");
     assert!(gaps.iter().all(|gap| gap.len() < 400 && !gap.contains('\n')), "{gaps:?}");
 }
 

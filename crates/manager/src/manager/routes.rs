@@ -58,15 +58,15 @@ pub fn routes(inner: &Inner) -> Routes {
         .max_encoding_message_size(MAX_MESSAGE);
     let membership = MembershipService::new(store.clone(), managers.clone(), clock.clone());
     let control = Control::new(store.clone(), managers.clone(), clock.clone());
-    let control = control.recorded_by(recorder.clone());
     let audit = AuditService {
         store: store.clone(),
         managers: managers.clone(),
         recorder: recorder.clone(),
+        clock: clock.clone(),
     };
     let ca = Arc::new(NodeCa::new(store.clone(), clock.clone()));
     let recovery = NodeRecoveryServer::new(Recovery(ca.clone()));
-    let snapshots = SnapshotService::new(inner.replica.clone(), clock.clone(), recorder.clone());
+    let snapshots = SnapshotService::new(inner.replica.clone(), clock.clone());
     let examination = ExaminationService {
         store: store.clone(),
         managers: managers.clone(),

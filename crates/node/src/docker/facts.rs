@@ -9,7 +9,6 @@ use swarm_agent::{Duties, NodeFacts};
 use swarm_docker_api::{Assigned, Facts};
 use swarm_engine::image::InsecureRegistry;
 
-use super::deeds;
 use crate::host::Host;
 
 /// Keeps the daemon's id, in the state folder.
@@ -36,6 +35,7 @@ pub async fn gather(host: &Host) -> Result<Facts> {
         args.label_map(),
         host.generic_resources.clone(),
     );
+    let audit = host.audit.clone();
     let duties = host.duties.subscribe();
     Ok(Facts {
         id,
@@ -47,7 +47,7 @@ pub async fn gather(host: &Host) -> Result<Facts> {
         insecure_registries: insecure.iter().map(name).collect(),
         describe: Box::new(move || described.describe()),
         assigned: Box::new(move || assigned(duties.borrow().as_ref())),
-        note: Box::new(deeds::teller(host)),
+        note: Box::new(move |event| audit.record(event)),
     })
 }
 

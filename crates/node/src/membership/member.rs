@@ -130,6 +130,7 @@ impl Member {
         );
         let client_addrs = docker::client_addrs(&host.args, &settings);
         let facts = facts.serving_clients_at(client_addrs, host.args.client_ports());
+        let facts = facts.with_certificate_names(host.args.certificate_names());
         let managers = KnownManagers::new(credentials.clone(), host.state.clone(), settings);
         let managers = Arc::new(managers);
         let agent = Agent::start(AgentConfig {

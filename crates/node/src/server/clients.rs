@@ -65,18 +65,19 @@ impl Calls {
     fn admit(&self, request: &mut Request<Body>) -> Result<(), Status> {
         let gone = || Status::permission_denied("this client was removed from the swarm");
         let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(gone)?;
-        let session = self.session.borrow();
-        let client = session.client(|client| client.digest == info.digest).ok_or_else(gone)?;
-        let path = request.uri().path();
-        if self.router.is_own(path) {
-            let unknown = || Status::unimplemented(format!("there is no call {path} here"));
-            audience(path).ok_or_else(unknown)?.admit(client, path)?;
-        }
+        let client = self.session.borrow().client(|client| client.digest == info.digest).cloned();
+        let client = client.ok_or_else(gone)?;
         let caller = Caller::Client { client_id: client.id.clone() };
         request.extensions_mut().insert(caller);
         let connection = TcpConnectInfo { local_addr: None, remote_addr: info.remote };
         request.extensions_mut().insert(connection);
-        Ok(())
+        let path = request.uri().path();
+        if !self.router.is_own(path) {
+            return Ok(());
+        }
+        let unknown = || Status::unimplemented(format!("there is no call {path} here"));
+        let verdict = audience(path).ok_or_else(unknown)?.admit(&client, path);
+        verdict.inspect_err(|denial| self.router.audit_denial(request, denial))
     }
 }
 

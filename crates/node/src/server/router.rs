@@ -19,6 +19,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 use tower::{Service, ServiceExt};
 
+use crate::audit::NodeAudit;
 use crate::server::connection::ConnectionInfo;
 use crate::server::tally::{Tally, known};
 
@@ -73,6 +74,7 @@ pub struct Router {
     tally: Tally,
     /// The daemon's main runtime.
     runtime: Handle,
+    audit: Option<NodeAudit>,
 }
 
 impl Router {
@@ -80,12 +82,24 @@ impl Router {
     /// the daemon's main runtime.
     pub fn new(own: Routes, own_prefixes: &[&'static str], manager: ManagerRoutes) -> Self {
         let (tally, runtime) = (Tally::default(), Handle::current());
-        Self { own, own_prefixes: own_prefixes.into(), manager, tally, runtime }
+        Self { own, own_prefixes: own_prefixes.into(), manager, tally, runtime, audit: None }
     }
 
     /// Has `tally` count all calls.
     pub fn counted_by(self, tally: Tally) -> Self {
         Self { tally, ..self }
+    }
+
+    /// Audits the calls to the node's own services. The manager audits its calls itself.
+    pub fn audited_by(self, audit: NodeAudit) -> Self {
+        Self { audit: Some(audit), ..self }
+    }
+
+    /// Records that a call to one of the node's own services was denied.
+    pub fn audit_denial(&self, request: &mut Request<Body>, denial: &Status) {
+        if let Some(audit) = &self.audit {
+            audit.deny(request, denial);
+        }
     }
 
     /// Whether the call at `path` is the node's own, and not the manager's.
@@ -106,10 +120,10 @@ impl Service<Request<Body>> for Router {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions_mut().remove::<ConnectionInfo>();
         let answering = connection.and_then(|c| c.describe_in(request.extensions_mut()));
-        let target = if self.is_own(request.uri().path()) {
-            Ok(self.own.clone())
+        let (target, audit) = if self.is_own(request.uri().path()) {
+            (Ok(self.own.clone()), self.audit.clone())
         } else {
-            self.manager.get()
+            (self.manager.get(), None)
         };
         let (tally, path, begun) =
             (self.tally.clone(), known(request.uri().path()), Instant::now());
@@ -118,6 +132,10 @@ impl Service<Request<Body>> for Router {
             path.starts_with(NODE_CONTROL) && audience(path) == Some(Audience::Host);
         let runtime = is_membership_call.then(|| self.runtime.clone());
         Box::pin(async move {
+            let event = match audit {
+                Some(audit) => audit.begin(&mut request).await,
+                None => None,
+            };
             let answer = match (target, runtime) {
                 (Ok(routes), None) => routes.oneshot(request).await?,
                 (Ok(routes), Some(runtime)) => {
@@ -128,6 +146,9 @@ impl Service<Request<Body>> for Router {
                 }
                 (Err(status), _) => status.into_http(),
             };
+            if let Some(event) = event {
+                event.finish(&answer);
+            }
             tally.note(path, &answer, begun.elapsed());
             let Some(answering) = answering else { return Ok(answer) };
             Ok(answer.map(|body| {

@@ -137,7 +137,9 @@ impl View {
             return Vec::new();
         }
         let nodes = self.0.table(T::KIND).iter().filter_map(|o| Some((o, Node::from_object(o)?)));
-        let named = nodes.filter(|(_, node)| node.hostname() == hostname);
+        // A node that renames itself must not make another node's name ambiguous.
+        let is_impostor = |node: &Node| node.is_renamed() && node.is_hostname_taken();
+        let named = nodes.filter(|(_, node)| node.hostname() == hostname && !is_impostor(node));
         let (down, up): (Vec<_>, Vec<_>) = named.partition(|(_, node)| node.is_down());
         let is_clear = matches!(up.as_slice(), [(_, node)] if !node.is_hostname_taken());
         let meant = if is_clear { up } else { [up, down].concat() };

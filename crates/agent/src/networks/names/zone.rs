@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use swarm_api::{Backend, Driver, EndpointAssignment, NetworkAssignment, PortConfig, port};
 use swarm_dns::catalog::FALLBACK_STACK;
-use swarm_dns::{Change, Server, Zone, normalised};
+use swarm_dns::{Change, Claim, Server, Zone, normalised};
 use swarm_overlay_net::Ipv6Subnet;
 
 use self::visibility::Visibility;
@@ -53,6 +53,8 @@ enum Key {
     Host(String),
     /// Name of a removed service, or hostname of a container that is about to stop. It counts if nobody else has the name.
     Former(String),
+    /// Name of an attached container. The resolver uses it only if no service or task has the name.
+    Attached(String),
     /// An address, for reverse lookups.
     Owner(IpAddr),
     /// Name of an SRV record.
@@ -66,6 +68,8 @@ enum Value {
     Address(IpAddr),
     Name(String),
     Server(Server),
+    /// Rank, node ID and address of an attached container. The best claim sorts first.
+    Claim(u64, String, IpAddr),
 }
 
 impl NetworkNames {
@@ -162,13 +166,14 @@ impl NetworkNames {
             let addresses = |name: &String| self.addresses(&stack, name);
             let named = match &key {
                 Key::Name(name) | Key::Host(name) | Key::Former(name) => addresses(name),
-                Key::Owner(_) | Key::Server(_) => None,
+                Key::Attached(_) | Key::Owner(_) | Key::Server(_) => None,
             };
             let change = changes.entry(stack).or_default();
             match key {
                 Key::Name(name) | Key::Host(name) | Key::Former(name) => {
                     change.names.push((name, named));
                 }
+                Key::Attached(name) => change.attached.push((name, values.and_then(best_claim))),
                 Key::Owner(address) => {
                     let name = values.and_then(|mut names| match names.next() {
                         Some(Value::Name(name)) => Some(name.clone()),
@@ -205,6 +210,9 @@ impl NetworkNames {
 
     /// Returns the records of a service for each audience: its own stack, all containers, and as a fallback.
     fn records(&self, endpoint: &EndpointAssignment, own: &str) -> Records {
+        if endpoint.service_name.is_empty() {
+            return self.attached_records(endpoint, own);
+        }
         let visibility = Visibility::of(endpoint, &self.network);
         let mut records = Records::new();
         let mut add = |audience: &str, is_visible: &dyn Fn(&str) -> bool| {
@@ -223,6 +231,23 @@ impl NetworkNames {
             add(FALLBACK_STACK, &|name| visibility.is_fallback(name));
         }
         records
+    }
+
+    /// Returns the records of one node's attached containers. Those of node `own` rank first, the others by age of the claim.
+    fn attached_records(&self, endpoint: &EndpointAssignment, own: &str) -> Records {
+        let mut records = ServiceRecords::new();
+        for (container, address) in self.running(endpoint, own) {
+            self.add_owner(&mut records, address, &container.task_name);
+            let is_local = container.node_id == own;
+            let rank = if is_local { 0 } else { container.claimed_at };
+            let local_names = container.local_names.iter().filter(|_| is_local);
+            for name in container.names.iter().chain(local_names) {
+                let claim = |address| Value::Claim(rank, container.node_id.clone(), address);
+                let key = Key::Attached(normalised(name));
+                records.extend(self.both(address).map(|address| (key.clone(), claim(address))));
+            }
+        }
+        records.into_iter().map(|(key, value)| ((String::new(), key), value)).collect()
     }
 
     /// The name and the aliases of a service lead to its virtual address, or without one to the tasks that take requests. Each
@@ -244,8 +269,8 @@ impl NetworkNames {
         let takers: Vec<IpAddr> = plan::takers(tasks.iter().map(|(task, _)| *task))
             .filter_map(|task| task.address.parse().ok())
             .collect();
-        let service = Some(&endpoint.service_name).filter(|name| !name.is_empty());
-        for name in service.into_iter().chain(&endpoint.aliases).filter(|name| is_visible(name)) {
+        let names = std::iter::once(&endpoint.service_name).chain(&endpoint.aliases);
+        for name in names.filter(|name| is_visible(name)) {
             let of_tasks = format!("tasks.{name}");
             records.extend([name, &of_tasks].map(|name| (named(normalised(name)), Value::Known)));
             if let Some(address) = virtual_ip {
@@ -269,7 +294,7 @@ impl NetworkNames {
         let tasks = tasks.into_iter().map(|task| (task, host));
         let stopping = stopping.into_iter().map(|task| (task, Key::Former as fn(String) -> Key));
         for ((task, address), host) in tasks.chain(stopping) {
-            if service.is_some_and(|name| is_visible(name)) {
+            if is_visible(&endpoint.service_name) {
                 self.add_name(&mut records, Key::Name(normalised(&task.task_name)), address);
             }
             self.add_owner(&mut records, address, &task.task_name);
@@ -310,6 +335,19 @@ impl NetworkNames {
         };
         std::iter::once(address).chain(six)
     }
+}
+
+/// Returns the addresses of the node with the best claim among sorted `values`. Other nodes get no share of the traffic.
+fn best_claim<'v>(values: impl Iterator<Item = &'v Value>) -> Option<Claim> {
+    let mut claims = values
+        .filter_map(|value| match value {
+            Value::Claim(rank, node, address) => Some((*rank, node, *address)),
+            _ => None,
+        })
+        .peekable();
+    let (rank, owner, _) = *claims.peek()?;
+    let addresses = claims.filter(|(_, node, _)| *node == owner).map(|(.., address)| address);
+    Some(Claim { rank, addresses: addresses.collect() })
 }
 
 /// Each port that the service is known to have answers at `host`: by its name if it has one, and always by its number.

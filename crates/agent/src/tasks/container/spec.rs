@@ -51,6 +51,7 @@ pub fn container(
         cdi: described.into_iter().map(|device| device.source).collect(),
         pid: share(of_host.pid),
         ipc: share(of_host.ipc),
+        id_prefix: swarm_api::id::container_prefix(&task.id),
         name: task.full_name(),
         labels: labels(task, &spec, context),
         image: spec.image.clone(),

@@ -20,11 +20,13 @@ use crate::container_spec::{self, Wanted};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
+use crate::record::Audit;
 use crate::routes::images;
 
 /// Answers with its id.
 pub async fn create(
     State(api): State<Api>,
+    audit: Audit,
     query: Query,
     body: Fields,
 ) -> Result<(StatusCode, Json<Value>)> {
@@ -53,6 +55,7 @@ pub async fn create(
         ) => Error::not_found(format!("No such image: {image}")),
         error => error.into(),
     })?;
+    audit.set_object(format!("container {}", made.name));
     Ok((StatusCode::CREATED, Json(json!({ "Id": made.id, "Warnings": warnings }))))
 }
 

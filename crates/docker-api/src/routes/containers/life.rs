@@ -16,6 +16,7 @@ use crate::container_spec::{checked, resources, restart};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::{Filters, Query};
+use crate::record::Audit;
 
 /// `start`: 304 if it runs already.
 pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
@@ -203,16 +204,19 @@ pub async fn remove(
 }
 
 /// `POST /containers/prune`
-pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?.unwrap_or_else(|| nanos_of(std::time::SystemTime::now()));
     let goes = |container: &ContainerState| passes(container, &filters, until);
-    let mut reclaimed = 0;
-    for container in api.engine().list().iter().filter(|c| c.phase != Phase::Running && goes(c)) {
+    let (mut reclaimed, all) = (0, api.engine().list());
+    for container in all.iter().filter(|c| c.phase != Phase::Running && goes(c)) {
         // One that is gone meanwhile takes nothing any more.
         reclaimed += api.engine().written(&container.id).await.unwrap_or(0);
     }
     let removed = api.containers().prune(goes).await?;
+    let ids: std::collections::HashSet<&String> = removed.iter().collect();
+    let names = all.iter().filter(|c| ids.contains(&c.id)).map(|c| c.name.clone());
+    audit.set_objects("container", &names.collect::<Vec<_>>());
     let removed = Some(removed).filter(|removed| !removed.is_empty());
     Ok(Json(json!({ "ContainersDeleted": removed, "SpaceReclaimed": reclaimed })))
 }

@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Extension;
 use axum::body::Bytes;
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
@@ -17,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::record::StreamStatus;
 
 /// Lines that wait for a slow client. It misses further ones about progress, and no others.
 const QUEUE: usize = 1024;
@@ -36,9 +39,16 @@ pub struct Lines {
     sender: mpsc::Sender<Said>,
     /// When it was last told how far each part is.
     told: Arc<Mutex<HashMap<String, Instant>>>,
+    status: StreamStatus,
 }
 
 impl Lines {
+    /// Sends the last line of a failed operation, whose response still has the status 200. `status` goes to the audit log.
+    pub async fn fail(&self, status: StatusCode, line: Value) {
+        self.status.set(status);
+        self.say(line).await;
+    }
+
     /// Tells something that the client must get.
     pub async fn say(&self, line: Value) {
         // Fails only if the client has gone, and then the work ends too.
@@ -99,9 +109,13 @@ where
     F: Future<Output = Result<()>> + Send + 'static,
 {
     let (sender, mut said) = mpsc::channel(QUEUE);
-    let work = work(Lines { sender: sender.clone(), told: Arc::default() });
+    let status = StreamStatus::default();
+    let work = work(Lines { sender: sender.clone(), told: Arc::default(), status: status.clone() });
+    let audited = Extension(status.clone());
     let working = AbortOnDropHandle::new(tokio::spawn(async move {
-        if let Err(error) = work.await {
+        let result = work.await;
+        status.set(result.as_ref().map_or_else(|error| error.status, |()| StatusCode::OK));
+        if let Err(error) = result {
             let _ = sender.send(Said::Failed(error)).await;
         }
     }));
@@ -116,7 +130,7 @@ where
         Said::Line(line) => line,
         Said::Failed(error) => text(&failure(&error)),
     });
-    Ok(([(CONTENT_TYPE, "application/json")], api.stream(lines)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], audited, api.stream(lines)).into_response())
 }
 
 #[cfg(test)]

@@ -10,9 +10,15 @@ use super::{refuse_platform, tell, upload};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
+use crate::record::Audit;
 
 /// The answer has the status 200 in any case: clients look for failures in its lines.
-pub async fn load(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
+pub async fn load(
+    State(api): State<Api>,
+    audit: Audit,
+    query: Query,
+    request: Request,
+) -> Result<Response> {
     let (own, images) = (api.clone(), api.engine().images().clone());
     lines::answer(&api, |lines| async move {
         let heard = |count| {
@@ -27,9 +33,12 @@ pub async fn load(State(api): State<Api>, query: Query, request: Request) -> Res
         match upload::take(request.into_body(), heard, load).await {
             Ok(loaded) => {
                 loaded.iter().for_each(|image| tell(&own, "load", &image.id, &image.id));
+                let name =
+                    |image: &LoadedImage| image.reference.clone().unwrap_or(image.id.clone());
+                audit.set_objects("image", &loaded.iter().map(name).collect::<Vec<_>>());
                 say(&lines, loaded).await;
             }
-            Err(error) => lines.say(lines::failure(&error)).await,
+            Err(error) => lines.fail(error.status, lines::failure(&error)).await,
         }
         Ok(())
     })

@@ -14,6 +14,7 @@ use super::{find, missing, tell};
 use crate::api::Api;
 use crate::error::Result;
 use crate::query::{Query, TRUTH, is_true};
+use crate::record::Audit;
 
 /// Ids of the images that containers use.
 fn used(api: &Api) -> HashSet<String> {
@@ -51,7 +52,7 @@ pub async fn remove(
 }
 
 /// Removes images without names, or all that no container uses.
-pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
+pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
     filters.check(&[("dangling", TRUTH)])?;
     let until = filters.until()?.unwrap_or_else(|| nanos_of(SystemTime::now()));
@@ -62,7 +63,7 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> 
             && filters.prune_labels(Some(&image.labels))
     };
     let before = size(&api).await?;
-    let mut removed = Vec::new();
+    let (mut removed, mut names) = (Vec::new(), Vec::new());
     for image in api.engine().images().list().await?.iter().filter(|image| goes(image)) {
         let used = used(&api);
         if used.contains(&image.id) {
@@ -72,12 +73,14 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> 
             Ok(steps) => {
                 tell_removed(&api, &image.id, &steps);
                 removed.extend(steps.iter().map(shown));
+                names.push(image.repo_tags.first().unwrap_or(&image.id).clone());
             }
             // Somebody else has removed it.
             Err(ImageError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }
     }
+    audit.set_objects("image", &names);
     let reclaimed = before.saturating_sub(size(&api).await?);
     let removed = Some(removed).filter(|removed| !removed.is_empty());
     Ok(Json(json!({ "ImagesDeleted": removed, "SpaceReclaimed": reclaimed })))

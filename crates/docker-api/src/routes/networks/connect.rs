@@ -17,6 +17,7 @@ use crate::container_spec::endpoint;
 use crate::error::{Error, Result};
 use crate::events::network_event;
 use crate::fields::Fields;
+use crate::record::Audit;
 use crate::routes::containers::find;
 
 /// A node takes milliseconds, or as long as it waits for a network that does not come up.
@@ -27,11 +28,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The body of `/networks/{id}/connect`. A worker may not have heard of the network that `reference` means.
 pub async fn connect(
     api: &Api,
+    audit: &Audit,
     reference: &str,
     network: Result<Network>,
     mut body: Fields,
 ) -> Result<()> {
     let container = body.text("Container")?;
+    audit.set_object(audited_name(api, &container, reference, &network));
     let mut config = body.object("EndpointConfig")?;
     if let Some(own) = of_user(api, &container)? {
         let told = names(reference, &network);
@@ -51,6 +54,7 @@ pub async fn connect(
     let refused = ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"];
     refused.iter().try_for_each(|key| config.refuse(key))?;
     let request = ConnectTaskRequest { network: network.id.clone(), task, aliases };
+    audit.delegate();
     let answer = ask!(api, connect_task, request)?;
     let id = answer.network_id;
     let is_in = |task: &Task| task.status.as_ref().is_some_and(|s| s.connected.contains(&id));
@@ -60,11 +64,13 @@ pub async fn connect(
 /// The body of `/networks/{id}/disconnect`.
 pub async fn disconnect(
     api: &Api,
+    audit: &Audit,
     reference: &str,
     network: Result<Network>,
     mut body: Fields,
 ) -> Result<()> {
     let container = body.text("Container")?;
+    audit.set_object(audited_name(api, &container, reference, &network));
     if let Some(own) = of_user(api, &container)? {
         let told = names(reference, &network);
         let network = joinable(api, reference, network)?;
@@ -75,10 +81,18 @@ pub async fn disconnect(
     let network = network?;
     let request =
         DisconnectTaskRequest { network: network.id.clone(), task: task_of(api, &container)? };
+    audit.delegate();
     let answer = ask!(api, disconnect_task, request)?;
     let is_in = |task: &Task| task.networks.iter().any(|a| a.network_id == answer.network_id);
     let is_out = |task: &Task| task.is_terminal() || !is_in(task);
     settle(api, answer.task.unwrap_or_default(), is_out).await
+}
+
+/// Returns the object of the audit event: the container and the network.
+fn audited_name(api: &Api, container: &str, reference: &str, network: &Result<Network>) -> String {
+    let container = find(api, container).map_or_else(|_| container.to_owned(), |found| found.name);
+    let [_, network] = names(reference, network);
+    format!("container {container}, network {network}")
 }
 
 /// Id and name of a network, as far as they are known here.

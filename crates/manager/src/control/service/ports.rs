@@ -1,10 +1,10 @@
 //! Published ports: which service holds which.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use swarm_api::object::Stored;
-use swarm_api::{Node, PortConfig, Protocol, Service, port};
+use swarm_api::{Node, NodeRole, PortConfig, Protocol, Service, port};
 use swarm_raft_store::View;
 
 use crate::error::ApiError;
@@ -28,41 +28,73 @@ impl<'p> Published<'p> {
     }
 }
 
-/// Refuses the ports that nodes themselves listen on.
-fn refuse_own(view: &View, wanted: &[&PortConfig]) -> Result<(), ApiError> {
+/// Returns the purpose for which the node's daemon listens on `port`, if it reports that it does.
+fn daemon_use(node: &Node, port: &PortConfig) -> Option<&'static str> {
+    let description = node.description.as_ref().filter(|_| port.protocol() == Protocol::Tcp)?;
+    let listen = description.listen_addr.parse::<SocketAddr>();
+    if listen.is_ok_and(|addr| u32::from(addr.port()) == port.published) {
+        return Some("cluster traffic");
+    }
+    description.client_ports.contains(&port.published).then_some("client connections")
+}
+
+/// Rejects the data path ports and the ports of managers' daemons. Workers' reports only cause [`warnings`].
+fn refuse_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path = view.cluster().map_or(0, |cluster| cluster.data_path_port);
-    let listens = |node: &Node| {
-        let listen = node.description.as_ref()?.listen_addr.parse::<SocketAddr>().ok()?;
-        Some(u32::from(listen.port()))
-    };
-    let listening: BTreeSet<u32> = view.all::<Node>().filter_map(listens).collect();
-    let described = view.all::<Node>().filter_map(|node| node.description.as_ref());
-    let clients: BTreeSet<u32> = described.flat_map(|told| told.client_ports.clone()).collect();
-    let own = |port: &&&PortConfig| match port.protocol() {
-        Protocol::Tcp => [&listening, &clients].iter().any(|own| own.contains(&port.published)),
+    let managers: Vec<&Node> =
+        view.all::<Node>().filter(|node| node.role() == NodeRole::Manager).collect();
+    for port in added {
+        let number = port.published;
         // VXLAN uses the first port, encrypted networks the next one.
-        Protocol::Udp => {
-            data_path != 0 && (port.published == data_path || port.published == data_path + 1)
+        let is_data_path = data_path != 0 && (data_path..=data_path + 1).contains(&number);
+        if is_data_path && port.protocol() == Protocol::Udp {
+            let text = format!("port {number}/udp cannot be published: overlay networks use it");
+            return Err(ApiError::Conflict(text));
         }
-        Protocol::Sctp => false,
-    };
-    let Some(port) = wanted.iter().find(own) else { return Ok(()) };
-    let protocol = port.protocol().as_str_name().to_lowercase();
-    let number = port.published;
-    let is_for_clients = port.protocol() == Protocol::Tcp && !listening.contains(&number);
-    let who = if is_for_clients { "clients reach nodes" } else { "nodes reach each other" };
-    Err(ApiError::Conflict(format!("port {number}/{protocol} cannot be published: {who} by it")))
+        if let Some((node, usage)) = managers.iter().find_map(|n| Some((n, daemon_use(n, port)?))) {
+            return Err(ApiError::Conflict(format!(
+                "port {number}/tcp cannot be published: node {} uses it for {usage}",
+                node.hostname()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a warning if the service publishes a port that a node's daemon reports to listen on.
+pub fn warnings(view: &View, service: &Service) -> Option<String> {
+    let ports: HashMap<u32, &PortConfig> = service
+        .ports()
+        .iter()
+        .filter(|port| port.published != 0 && port.protocol() == Protocol::Tcp)
+        .map(|port| (port.published, port))
+        .collect();
+    view.all::<Node>().take_while(|_| !ports.is_empty()).find_map(|node| {
+        let description = node.description.as_ref()?;
+        let listen = description.listen_addr.parse::<SocketAddr>().map(|addr| addr.port().into());
+        let mut numbers = description.client_ports.iter().copied().chain(listen.ok());
+        let port = numbers.find_map(|number| ports.get(&number))?;
+        Some(format!(
+            "node {} uses port {}/tcp for {}: those connections may reach the service instead",
+            node.hostname(),
+            port.published,
+            daemon_use(node, port)?
+        ))
+    })
 }
 
 /// Refuses ports that another service or the nodes use. Two services may have one port in host mode: the scheduler places
-/// them on different nodes.
-pub fn refuse_conflicts(view: &View, id: &str) -> Result<(), ApiError> {
+/// them on different nodes. Ports that the service already had in `before` are not checked against nodes again.
+pub fn refuse_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
     let Some(spec) = view.get::<Service>(id).and_then(|s| s.spec.as_ref()) else { return Ok(()) };
     let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|p| p.published != 0).collect();
     if fixed.is_empty() {
         return Ok(());
     }
-    refuse_own(view, &fixed)?;
+    let mut had = Published::default();
+    before.get::<Service>(id).into_iter().flat_map(Service::ports).for_each(|p| had.insert(p));
+    let is_added = |port: &&PortConfig| !had.meets(port).any(|old| old == *port);
+    refuse_reserved(view, &fixed.iter().copied().filter(is_added).collect::<Vec<_>>())?;
     let mut wanted = Published::default();
     fixed.into_iter().for_each(|port| wanted.insert(port));
     let name = spec.name();

@@ -14,6 +14,7 @@ pub fn of(view: &View, service: &Service) -> Vec<String> {
     warnings.extend(placement.preferences.iter().filter_map(|p| unspread(view, &p.spread)));
     warnings.extend(task.restart.as_ref().and_then(endless));
     warnings.extend(idle_options(view, &task.networks));
+    warnings.extend(super::ports::warnings(view, service));
     warnings
 }
 

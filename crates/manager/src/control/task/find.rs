@@ -20,7 +20,7 @@ pub fn service_or_task<'v>(
         let service = view.resolve::<Service>(service).map_err(found)?;
         let named = |t: &&Task| match slot.parse::<u64>() {
             Ok(number) if t.slot != 0 => t.slot == number,
-            _ => t.slot == 0 && (t.node_id == slot || hostname(view, &t.node_id) == slot),
+            _ => t.slot == 0 && (t.node_id == slot || owns_hostname(view, &t.node_id, slot)),
         };
         let newest = |t: &&Task| (is_live(t), t.created_index(), t.id.clone());
         let task = view.tasks_of_service(&service.id).filter(named).max_by_key(newest);
@@ -36,6 +36,11 @@ pub fn service_or_task<'v>(
             Ok((service, Some(task)))
         }
     }
+}
+
+/// Whether `hostname` refers to this node. A node that reports another node's hostname does not own it.
+fn owns_hostname(view: &View, node_id: &str, hostname: &str) -> bool {
+    view.get::<Node>(node_id).is_some_and(|n| n.hostname() == hostname && !n.is_hostname_taken())
 }
 
 /// The task whose container has this name, such as `web.1.ID`.

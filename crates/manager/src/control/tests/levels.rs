@@ -49,7 +49,7 @@ async fn what_an_older_manager_would_drop_is_refused_with_its_name() {
 }
 
 #[tokio::test]
-async fn a_template_waits_until_every_node_would_fill_it_in() {
+async fn a_template_is_blocked_by_an_older_manager_but_not_by_a_worker() {
     let context = context().await;
     add(&context, "w1", NodeRole::Worker, 0).await;
     let spec = SecretSpec {
@@ -58,8 +58,10 @@ async fn a_template_waits_until_every_node_would_fill_it_in() {
         template_driver: template::DRIVER.into(),
     };
     let request = CreateSecretRequest { spec: Some(spec) };
+    secret::create(&context, request.clone()).await.unwrap();
+    add(&context, "m2", NodeRole::Manager, 0).await;
     let refusal = secret::create(&context, request).await.unwrap_err().to_string();
-    assert!(refusal.starts_with("template-driver needs a newer swarmd: node w1"), "{refusal}");
+    assert!(refusal.starts_with("template-driver needs a newer swarmd: node m2"), "{refusal}");
 }
 
 #[tokio::test]

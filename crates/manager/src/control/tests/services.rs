@@ -45,6 +45,7 @@ async fn ports_by_which_nodes_are_reached_are_not_published() {
     let context = context().await;
     let node = Node {
         id: "n1".into(),
+        role: NodeRole::Manager.into(),
         description: Some(NodeDescription {
             listen_addr: "192.0.2.1:2377".into(),
             client_ports: vec![2376],
@@ -63,10 +64,10 @@ async fn ports_by_which_nodes_are_reached_are_not_published() {
         .unwrap();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let refusal = make(&context, publishing("web", 2377, mode)).await.unwrap_err();
-        let wanted = "port 2377/tcp cannot be published: nodes reach each other by it";
+        let wanted = "port 2377/tcp cannot be published: node n1 uses it for cluster traffic";
         assert_eq!(refusal.to_string(), wanted);
         let refusal = make(&context, publishing("web", 2376, mode)).await.unwrap_err();
-        let wanted = "port 2376/tcp cannot be published: clients reach nodes by it";
+        let wanted = "port 2376/tcp cannot be published: node n1 uses it for client connections";
         assert_eq!(refusal.to_string(), wanted);
     }
     for (port, is_free) in [(4789, false), (4790, false), (4791, true), (2377, true)] {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Backend, EndpointAssignment, Guest, Node};
+use swarm_api::{Backend, EndpointAssignment, Guest, Node, NodeRole};
 use swarm_raft_store::View;
 
 use super::short_id;
@@ -15,7 +15,7 @@ pub(super) fn of_node(view: &View, node_id: &str) -> Vec<EndpointAssignment> {
     };
     let mut backends: BTreeMap<&str, Vec<Backend>> = BTreeMap::new();
     for guest in &node.guests {
-        backends.entry(&guest.network_id).or_default().push(backend(node_id, guest));
+        backends.entry(&guest.network_id).or_default().push(backend(node, guest));
     }
     let endpoint = |(network_id, backends): (&str, Vec<Backend>)| EndpointAssignment {
         id: format!("{node_id}/{network_id}"),
@@ -27,15 +27,20 @@ pub(super) fn of_node(view: &View, node_id: &str) -> Vec<EndpointAssignment> {
     backends.into_iter().map(endpoint).collect()
 }
 
-fn backend(node_id: &str, guest: &Guest) -> Backend {
+fn backend(node: &Node, guest: &Guest) -> Backend {
     let names = [short_id(&guest.container_id).to_owned(), guest.name.clone()];
-    let names = names.into_iter().filter(|name| !name.is_empty());
+    let names = names.into_iter().filter(|name| !name.is_empty()).chain(guest.aliases.clone());
+    // A name with dots could shadow an external domain name.
+    let is_worker = node.role() == NodeRole::Worker;
+    let (local_names, names) = names.partition(|name| is_worker && name.contains('.'));
     Backend {
         task_id: guest.container_id.clone(),
         task_name: guest.name.clone(),
         address: guest.address.clone(),
-        node_id: node_id.to_owned(),
-        names: names.chain(guest.aliases.iter().cloned()).collect(),
+        node_id: node.id.clone(),
+        names,
+        local_names,
+        claimed_at: guest.claimed_at,
         ready: true,
         starting: false,
     }

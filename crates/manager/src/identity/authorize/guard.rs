@@ -43,9 +43,13 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        match self.authorizer.check(&request) {
-            Ok(()) => Box::pin(self.inner.call(request)),
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        match self.authorizer.check(&mut request) {
+            Ok(None) => Box::pin(self.inner.call(request)),
+            Ok(Some(event)) => {
+                let response = self.inner.call(request);
+                Box::pin(async move { response.await.inspect(|response| event.finish(response)) })
+            }
             Err(status) => Box::pin(std::future::ready(Ok(Status::into_http(status)))),
         }
     }

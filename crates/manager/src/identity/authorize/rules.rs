@@ -1,45 +1,66 @@
-//! Who each call is for. Calls that are not in this table are refused, so a new one needs a row before anybody can use it.
+//! The rule of every RPC: who may call it, and whether it is audited. A call without a rule is rejected, so a new RPC cannot be
+//! used until both are decided.
 
-use super::Audience;
+use super::Audience::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
+use Effect::{Audited, AuditedFirst, Protocol, ReadOnly, Tunnel};
 
-/// A service, some of its calls, and who they are for.
-type Rule = (&'static str, &'static str, Audience);
+/// What a call does, which decides whether it is audited. The audit action is the method name in snake case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Changes nothing and discloses no credentials.
+    ReadOnly,
+    /// Changes something or discloses credentials. Recorded when it ends.
+    Audited,
+    /// Recorded before it starts, because the node cannot report anything afterwards.
+    AuditedFirst,
+    /// Carries Docker API requests. The node that serves them audits each one.
+    Tunnel,
+    /// Cluster protocol between daemons, such as heartbeats and replication. No user can call it.
+    Protocol,
+}
+
+/// A service, some of its methods, who may call them, and their effect.
+type Rule = (&'static str, &'static str, Audience, Effect);
 
 const RULES: &[Rule] = &[
-    ("Control", LOOKING, Audience::Viewers),
-    ("Control", DEPLOYING, Audience::Operators),
-    ("Control", RULING, Audience::Admins),
-    ("Snapshots", "SaveSnapshot", Audience::Admins),
-    ("Examination", "ExamineNetworks", Audience::Viewers),
-    ("Watch", "Watch", Audience::Viewers),
-    ("Audit", "ListDeeds", Audience::Admins),
-    ("Audit", "ReportDeeds", Audience::Nodes),
-    ("Usage", "GetUsage", Audience::Viewers),
-    ("Logs", "SubscribeLogs", Audience::Viewers),
+    ("Control", LOOKING, Viewers, ReadOnly),
+    ("Control", "SimulateChange", Operators, ReadOnly),
+    ("Control", DEPLOYING, Operators, Audited),
+    ("Control", RULING, Admins, Audited),
+    ("Snapshots", "SaveSnapshot", Admins, Audited),
+    ("Examination", "ExamineNetworks", Viewers, ReadOnly),
+    ("Watch", "Watch", Viewers, ReadOnly),
+    ("Audit", "ListDeeds", Admins, ReadOnly),
+    ("Audit", "ReportDeeds", Nodes, Protocol),
+    ("Usage", "GetUsage", Viewers, ReadOnly),
+    ("Logs", "SubscribeLogs", Viewers, ReadOnly),
     // What a client may do there is for the node to see: the call carries requests to its engine.
-    ("Engines", "ConnectEngine FindTaskContainer", Audience::Viewers),
-    ("NodeCa", "GetRootCa IssueCertificate", Audience::Anyone),
-    ("NodeCa", "RenewCertificate IssueApiCertificate", Audience::Nodes),
+    ("Engines", "ConnectEngine", Viewers, Tunnel),
+    ("Engines", "FindTaskContainer", Viewers, ReadOnly),
+    ("NodeCa", "GetRootCa", Anyone, ReadOnly),
+    ("NodeCa", "IssueCertificate", Anyone, Audited),
+    ("NodeCa", "RenewCertificate IssueApiCertificate", Nodes, Protocol),
     // The certificate has expired: the request itself proves who sends it.
-    ("NodeRecovery", "RecoverCertificate", Audience::Anyone),
-    ("Dispatcher", DISPATCHER, Audience::Nodes),
-    ("Guests", "HostGuests", Audience::Nodes),
-    ("LogBroker", "ListenSubscriptions PublishLogs", Audience::Nodes),
-    ("Raft", "Append Vote InstallSnapshot TransferLeader", Audience::Peers),
+    ("NodeRecovery", "RecoverCertificate", Anyone, Protocol),
+    ("Dispatcher", DISPATCHER, Nodes, Protocol),
+    ("Guests", "HostGuests", Nodes, Protocol),
+    ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
+    ("Raft", "Append Vote InstallSnapshot TransferLeader", Peers, Protocol),
     // The joiner has just been promoted, which this manager may not have heard yet.
-    ("RaftMembership", "Join", Audience::Peers),
-    ("RaftMembership", "Leave", Audience::Admins),
-    ("Whereabouts", "Announce", Audience::Nodes),
-    ("Peer", "FindImage FetchBlob DiagnoseNode FindNetwork", Audience::Nodes),
-    ("NodeEngine", "ConnectEngine", Audience::Viewers),
-    ("NodeControl", "Info Diagnose", Audience::Viewers),
-    ("NodeControl", "ListSnapshots", Audience::Admins),
+    ("RaftMembership", "Join", Peers, Protocol),
+    ("RaftMembership", "Leave", Admins, Audited),
+    ("Whereabouts", "Announce", Nodes, Protocol),
+    ("Peer", "FindImage FetchBlob DiagnoseNode FindNetwork", Nodes, ReadOnly),
+    ("NodeEngine", "ConnectEngine", Viewers, Tunnel),
+    ("NodeControl", "Info Diagnose", Viewers, ReadOnly),
+    ("NodeControl", "ListSnapshots", Admins, ReadOnly),
     // They decide whose the node is.
-    ("NodeControl", "Init Join Leave SetManagers Unlock", Audience::Host),
-    ("Images", "CheckRegistryAuth ResolveImage GetManifest", Audience::Operators),
-    ("Images", "JoinImages", Audience::Admins),
-    ("Volumes", "ListVolumes", Audience::Viewers),
-    ("Volumes", "CreateVolume RemoveVolume", Audience::Admins),
+    ("NodeControl", "Init Join SetManagers Unlock", Host, Audited),
+    ("NodeControl", "Leave", Host, AuditedFirst),
+    ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
+    ("Images", "JoinImages", Admins, Audited),
+    ("Volumes", "ListVolumes", Viewers, ReadOnly),
+    ("Volumes", "CreateVolume RemoveVolume", Admins, Audited),
 ];
 
 const LOOKING: &str = "\
@@ -49,7 +70,7 @@ const LOOKING: &str = "\
 /// What these may change is only known with the objects: see `control::operator`.
 const DEPLOYING: &str = "\
     CreateService UpdateService RemoveService ChangeServices ConnectTask DisconnectTask \
-    SimulateChange CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
+    CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
     RemoveSecret CreateConfig UpdateConfig RemoveConfig";
 const RULING: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
@@ -59,7 +80,15 @@ const DISPATCHER: &str =
 
 /// Who the call at `path` (`/swarm.v1.SERVICE/METHOD`) is for; `None` if there is no such call.
 pub fn audience(path: &str) -> Option<Audience> {
+    rule(path).map(|rule| rule.2)
+}
+
+/// Returns the effect of the call at `path`, or `None` if there is no such call.
+pub fn effect(path: &str) -> Option<Effect> {
+    rule(path).map(|rule| rule.3)
+}
+
+fn rule(path: &str) -> Option<&'static Rule> {
     let (service, call) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
-    let applies = |rule: &&Rule| rule.0 == service && rule.1.split(' ').any(|known| known == call);
-    RULES.iter().find(applies).map(|rule| rule.2)
+    RULES.iter().find(|rule| rule.0 == service && rule.1.split(' ').any(|known| known == call))
 }

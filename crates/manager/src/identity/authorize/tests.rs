@@ -86,14 +86,24 @@ async fn the_local_socket_operates_but_speaks_no_raft() {
 }
 
 #[test]
-fn every_call_of_control_has_a_rule() {
-    let text = include_str!("../../../../../proto/control.proto");
-    let control = text.split("service Control {").nth(1).and_then(|rest| rest.split("\n}").next());
-    let lines = control.unwrap().lines().filter_map(|line| line.trim().strip_prefix("rpc "));
-    let calls: Vec<&str> = lines.filter_map(|line| line.split('(').next()).collect();
-    assert!(calls.contains(&"ChangeServices"), "{calls:?}");
-    for call in calls {
-        let audience = super::rules::audience(&format!("/swarm.v1.Control/{call}"));
-        assert!(audience.is_some(), "{call} has no rule");
+fn every_rpc_has_a_rule_and_is_audited_unless_it_only_reads() {
+    const READ_VERBS: &str = "Get List Find Fetch Explain Simulate Examine Diagnose Watch \
+        Subscribe Info Check Resolve";
+    let calls = swarm_api::rpc::all();
+    assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Volumes/RemoveVolume"));
+    for swarm_api::rpc::Rpc { path, .. } in calls {
+        let rule = audience(&path).zip(effect(&path));
+        let (audience, effect) = rule.unwrap_or_else(|| panic!("{path} has no rule"));
+        let method = path.rsplit('/').next().unwrap();
+        let is_plausible = match effect {
+            Effect::Audited | Effect::AuditedFirst => true,
+            Effect::ReadOnly => READ_VERBS.split(' ').any(|verb| method.starts_with(verb)),
+            Effect::Tunnel => method == "ConnectEngine",
+            Effect::Protocol => {
+                matches!(audience, Audience::Nodes | Audience::Peers)
+                    || method == "RecoverCertificate"
+            }
+        };
+        assert!(is_plausible, "{path} is not audited, but is declared as {effect:?}");
     }
 }

@@ -1,4 +1,7 @@
-//! Certificates for the ports on which nodes serve Docker's API. Clients trust each name in them, so a worker gets only its own.
+//! Server certificates for a node's API, UI and metrics ports.
+//!
+//! Clients trust every name in them. A worker therefore gets only names that the managers have verified: the hostname that it
+//! joined with and the address that it connects from. It never gets a name or address of a manager.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -13,58 +16,47 @@ use crate::error::ApiError;
 /// A host has fewer names and addresses that clients use.
 const NAMES_MAX: usize = 64;
 
-/// A certificate for the port of the node `node_id`.
+/// Signs a certificate for node `node_id`, whose request came from `remote`. Names that it may not have are left out.
 pub fn issue(
     view: &View,
     node_id: &str,
+    remote: Option<IpAddr>,
     request: IssueApiCertificateRequest,
     now: SystemTime,
 ) -> Result<IssueApiCertificateResponse, ApiError> {
     let cluster = view.cluster().ok_or_else(ApiError::preparing)?;
     let node = member(view, node_id)?;
-    let own = request.names.into_iter().filter(|name| may_have(node, name));
-    let names: Vec<String> = own.take(NAMES_MAX).collect();
+    let allowed = request.names.into_iter().filter(|name| may_have(view, node, remote, name));
+    let names: Vec<String> = allowed.take(NAMES_MAX).collect();
     let signer = Signer::of(cluster)?;
     let certificate_pem = signer.sign_for_api(&request.csr_der, node_id, names.clone(), now)?;
     Ok(IssueApiCertificateResponse { certificate_pem, names })
 }
 
-fn may_have(node: &Node, name: &str) -> bool {
-    let address = name.parse::<IpAddr>().ok();
+fn may_have(view: &View, node: &Node, remote: Option<IpAddr>, name: &str) -> bool {
+    let address = name.parse::<IpAddr>().ok().map(|address| address.to_canonical());
     if address.is_none() && name::hostname(name).is_err() {
         return false;
     }
+    let is_loopback = name == "localhost" || address.is_some_and(|address| address.is_loopback());
     // A manager has the root's key, and could sign for any name.
-    node.role() == NodeRole::Manager
-        || match address {
-            Some(address) => address.is_loopback() || node.is_at(address),
-            None => name == "localhost" || name == node.hostname() && !node.is_hostname_taken(),
-        }
+    if node.role() == NodeRole::Manager || is_loopback {
+        return true;
+    }
+    let is_verified = match address {
+        Some(address) => remote.is_some_and(|remote| remote.to_canonical() == address),
+        None => node.verified_hostname() == Some(name),
+    };
+    let mut managers = view.all::<Node>().filter(|other| other.role() == NodeRole::Manager);
+    is_verified && !managers.any(|manager| is_reached_at(manager, name, address))
 }
 
-#[cfg(test)]
-mod tests {
-    use swarm_api::{NodeDescription, NodeStatus};
-
-    use super::*;
-
-    #[test]
-    fn a_worker_gets_a_certificate_for_its_own_names_only_and_a_manager_for_any() {
-        let description = NodeDescription {
-            hostname: "w1".into(),
-            listen_addr: "192.0.2.1:2377".into(),
-            ..NodeDescription::default()
-        };
-        let mut node = Node { description: Some(description), ..Node::default() };
-        let certified = |node: &Node| {
-            let names = ["w1", "localhost", "::1", "192.0.2.1", "m1", "192.0.2.2", "*.example"];
-            names.into_iter().filter(|name| may_have(node, name)).collect::<Vec<_>>()
-        };
-        assert_eq!(certified(&node), ["w1", "localhost", "::1", "192.0.2.1"]);
-        // Another node had the name before it.
-        node.status = Some(NodeStatus { hostname_taken: true, ..NodeStatus::default() });
-        assert_eq!(certified(&node), ["localhost", "::1", "192.0.2.1"]);
-        node.set_role(NodeRole::Manager);
-        assert_eq!(certified(&node).len(), 6);
+/// Whether clients may use `name` to reach the manager. `address` is the name's value if it is an IP address.
+fn is_reached_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
+    let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
+    let mut names = configured.map(String::as_str).chain([manager.hostname()]);
+    match address {
+        Some(address) => manager.is_at(address) || names.any(|own| own.parse() == Ok(address)),
+        None => names.any(|own| own.trim_end_matches('.').eq_ignore_ascii_case(name)),
     }
 }

@@ -195,3 +195,49 @@ async fn a_token_brings_in_nodes_but_not_without_end() {
     assert!(status.message().contains("too many nodes have joined of late"), "{status}");
     swarm.join(&known, &swarm.worker).await.expect("a node that asks again is none more");
 }
+
+#[tokio::test]
+async fn a_worker_s_api_certificate_has_only_verified_names_and_none_of_a_manager() {
+    let swarm = swarm().await;
+    let manager = swarm.join(&csr(), &swarm.manager).await.unwrap().node_id;
+    let worker = swarm.join(&csr(), &swarm.worker).await.unwrap().node_id;
+    let describe = async |id: &str, joined_as: &str, hostname: &str, address: &str| {
+        let updated = swarm.store.transact(0, |tx| {
+            let mut node = tx.view().get::<Node>(id).cloned().unwrap();
+            (node.joined_as, node.status) = (joined_as.into(), None);
+            node.description = Some(NodeDescription {
+                hostname: hostname.into(),
+                data_path_addr: address.into(),
+                certificate_names: vec!["UI.example.com".into()],
+                ..NodeDescription::default()
+            });
+            tx.update(node)
+        });
+        updated.await.unwrap();
+    };
+    let names =
+        "w1 m1 swarm.example.com ui.example.com 192.0.2.1 192.0.2.2 192.0.2.9 localhost *.x";
+    let certified = async |node_id: &str, remote: &str| {
+        let names = names.split(' ').map(str::to_owned).collect();
+        let mut request = Request::new(IssueApiCertificateRequest { csr_der: csr(), names });
+        let (node_id, cluster_id) = (node_id.to_owned(), "c1".to_owned());
+        request.extensions_mut().insert(Caller::Node {
+            node_id,
+            role: NodeRole::Worker,
+            cluster_id,
+        });
+        let remote_addr = Some(format!("{remote}:40000").parse().unwrap());
+        let connection = tonic::transport::server::TcpConnectInfo { local_addr: None, remote_addr };
+        request.extensions_mut().insert(connection);
+        swarm.ca.issue_api_certificate(request).await.unwrap().into_inner().names.join(" ")
+    };
+    describe(&manager, "m1", "m1", "192.0.2.1").await;
+    describe(&worker, "w1", "w1", "192.0.2.2").await;
+    assert_eq!(certified(&worker, "192.0.2.2").await, "w1 192.0.2.2 localhost");
+    describe(&worker, "w1", "swarm.example.com", "192.0.2.9").await;
+    assert_eq!(certified(&worker, "192.0.2.2").await, "192.0.2.2 localhost");
+    // It joined under a manager's public name, and shares the manager's NAT address.
+    describe(&worker, "ui.example.com", "ui.example.com", "192.0.2.2").await;
+    assert_eq!(certified(&worker, "192.0.2.1").await, "localhost");
+    assert_eq!(certified(&manager, "192.0.2.1").await, names.trim_end_matches(" *.x"));
+}

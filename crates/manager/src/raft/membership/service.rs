@@ -104,6 +104,10 @@ impl raft_membership_server::RaftMembership for MembershipService {
     ) -> Result<Response<RaftLeaveResponse>, Status> {
         let named = request.get_ref().node_id.clone();
         let node_id = if named.is_empty() { calling_node(&request)? } else { named };
+        swarm_api::audit::set_object(&request, |_| {
+            let view = self.store.view();
+            format!("manager {}", view.get::<Node>(&node_id).map_or(&*node_id, Node::hostname))
+        });
         Self::leave(self, &node_id).await?;
         Ok(Response::new(RaftLeaveResponse {}))
     }

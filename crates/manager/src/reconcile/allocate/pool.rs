@@ -186,6 +186,11 @@ impl Pool {
         !self.is_held(address) && !self.held.warm.contains_key(&address)
     }
 
+    /// Whether the network gets another subnet when it is full.
+    pub(crate) fn grows(&self) -> bool {
+        self.grows
+    }
+
     /// How many addresses can be given out at all.
     pub(crate) fn size(&self) -> u64 {
         self.ranges.iter().map(length).sum()

@@ -206,3 +206,35 @@ proptest! {
         }
     }
 }
+
+/// Adds a container that `node` attached at store version `claimed_at`, with a public and a node-local name.
+fn attach(set: &mut Assignments, node: &str, claimed_at: u64, address: &str) {
+    let container = Backend {
+        node_id: node.into(),
+        address: address.into(),
+        names: vec!["db".into(), "web".into(), "host".into()],
+        local_names: vec![format!("{node}.example.com")],
+        claimed_at,
+        ready: true,
+        ..Backend::default()
+    };
+    let (network_id, backends) = ("net1".into(), vec![container]);
+    let endpoint = EndpointAssignment { network_id, backends, ..EndpointAssignment::default() };
+    set.endpoints.insert(format!("{node}/net1"), endpoint.into());
+}
+
+#[test]
+fn an_attached_container_takes_no_name_from_services_tasks_or_other_nodes() {
+    let (mut set, network) = fixture();
+    Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap()).backends[0].names =
+        vec!["host".into()];
+    attach(&mut set, "victim", 5, "10.0.1.50");
+    attach(&mut set, "attacker", 6, "10.0.1.40");
+    for (node, db) in [("n1", "10.0.1.50"), ("victim", "10.0.1.50"), ("attacker", "10.0.1.40")] {
+        let zone = of(&set, &network, node);
+        assert_eq!(zone.addresses("web").unwrap(), [ip("10.0.1.2")]);
+        assert_eq!(zone.addresses("host").unwrap(), [ip("10.0.1.5")]);
+        assert_eq!(zone.attached("db").unwrap().addresses, [ip(db)], "{node}");
+        assert_eq!(zone.attached("attacker.example.com").is_some(), node == "attacker");
+    }
+}

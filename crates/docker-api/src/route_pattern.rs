@@ -1,0 +1,14 @@
+//! Matches request paths against the patterns of the access and audit tables.
+//!
+//! A pattern has at most one wildcard. `*` matches one path segment, and `**` matches one or more, because image names contain
+//! slashes.
+
+/// Returns the part of `path` that the wildcard matches, which is empty if there is none. `None` if the path does not match.
+pub fn capture<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
+    let Some((prefix, rest)) = pattern.split_once('*') else {
+        return (pattern == path).then_some("");
+    };
+    let (is_nested, suffix) = rest.strip_prefix('*').map_or((false, rest), |suffix| (true, suffix));
+    let name = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
+    (is_nested || !name.contains('/')).then_some(name)
+}

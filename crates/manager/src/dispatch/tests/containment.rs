@@ -1,0 +1,250 @@
+//! A compromised worker, played by a fake agent, affects only itself.
+
+use swarm_api::audit_server::Audit as _;
+use swarm_api::control_server::Control as _;
+use swarm_api::{
+    ContainerStatus, Deed, Guest, HostGuestsRequest, HostGuestsResponse, IpamConfig, Network,
+    NodeRole, Platform, ReportDeedsRequest, TunnelKey, UpdateServiceRequest, id, level, time,
+};
+use tonic::transport::server::TcpConnectInfo;
+
+use super::*;
+use crate::audit::Recorder;
+use crate::control::Control;
+use crate::control::audit::AuditService;
+use crate::control::guests::GuestService;
+use crate::reconcile::tests::{as_global, on_network, publish, template};
+
+mod property;
+
+const MANAGER: &str = "manager0id";
+const VICTIM: &str = "victim0id";
+/// Sorts first, and so do its tasks.
+const ATTACKER: &str = "attacker0id";
+/// ID, hostname and address of each node.
+const NODES: [(&str, &str, &str); 3] =
+    [(ATTACKER, "w2", "192.0.2.3"), (MANAGER, "m1", "192.0.2.1"), (VICTIM, "w1", "192.0.2.2")];
+
+/// Three registered nodes, each with a running task of the global service `web` on the attachable network `app`.
+struct Fixture {
+    world: World,
+    term: Term,
+    control: Control,
+    guests: GuestService,
+    /// The sessions of the nodes, in the order of [`NODES`].
+    agents: Vec<Agent>,
+}
+
+fn honest(hostname: &str, address: &str) -> NodeDescription {
+    NodeDescription {
+        hostname: hostname.into(),
+        data_path_addr: address.into(),
+        listen_addr: format!("{address}:2377"),
+        platform: Some(Platform::default()),
+        level: level::PRESENT,
+        tunnel_keys: vec![TunnelKey { public: vec![address.as_bytes()[8]; 32], epoch: 1 }],
+        ..NodeDescription::default()
+    }
+}
+
+fn container_id(task_id: &str) -> String {
+    format!("{:0<64}", id::container_prefix(task_id))
+}
+
+fn running_as(task_id: &str, container_id: String) -> TaskStatusUpdate {
+    let container = Some(ContainerStatus { container_id, ..ContainerStatus::default() });
+    let status = TaskStatus { state: TaskState::Running.into(), container, ..Default::default() };
+    TaskStatusUpdate { task_id: task_id.into(), status: Some(status) }
+}
+
+fn container(number: usize, name: &str, network: &str) -> Guest {
+    let (container_id, name) = (format!("{number:064x}"), name.into());
+    Guest { container_id, name, network_id: network.into(), ..Guest::default() }
+}
+
+impl Fixture {
+    async fn new() -> Self {
+        let mut world = World::new(&NODES.map(|node| node.0));
+        for (id, hostname, address) in NODES {
+            world.edit::<Node>(id, |node| {
+                node.set_role(if id == MANAGER { NodeRole::Manager } else { NodeRole::Worker });
+                (node.joined_as, node.description) =
+                    (hostname.into(), Some(honest(hostname, address)));
+            });
+        }
+        world.network("app", |spec| spec.attachable = true);
+        world.network("fixed", |spec| {
+            spec.attachable = true;
+            spec.ipam.push(IpamConfig { subnet: "10.9.0.0/27".into(), ..IpamConfig::default() });
+        });
+        world.service("web", 0, |spec| {
+            as_global(spec);
+            on_network(spec, "app");
+            publish(spec, 80, 8080);
+            template(spec).container.as_mut().unwrap().hostname = "{{.Node.Hostname}}".into();
+        });
+        world.live_on();
+        let store = world.store.clone();
+        let control = Control::new(store.clone(), Managers::Standalone, clock());
+        let (term, guests) = (lead(&store), GuestService::new(store, clock()));
+        let mut fixture = Self { world, term, control, guests, agents: Vec::new() };
+        for (id, hostname, address) in NODES {
+            let agent = fixture.register(id, honest(hostname, address)).await.unwrap();
+            let task = fixture.task_of(id);
+            fixture.term.tell(&agent, vec![running_as(&task, container_id(&task))]).await.unwrap();
+            fixture.agents.push(agent);
+        }
+        fixture
+    }
+
+    /// Opens a session from the node's real address.
+    async fn register(&self, node: &str, description: NodeDescription) -> Result<Agent, Status> {
+        let (.., address) = NODES.iter().find(|known| known.0 == node).unwrap();
+        let mut request = from(node, SessionRequest { description: Some(description) });
+        let remote_addr = Some(format!("{address}:40000").parse().unwrap());
+        request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
+        let mut messages = self.term.dispatcher.session(request).await?.into_inner();
+        let first = messages.next().await.unwrap()?;
+        Ok(Agent { node: node.into(), session: first.session_id.clone(), first, messages })
+    }
+
+    /// Returns the ID of the node's first task.
+    fn task_of(&self, node: &str) -> String {
+        self.world.store.view().tasks_of_node(node).next().unwrap().id.clone()
+    }
+
+    async fn attach(&self, node: &str, guests: Vec<Guest>) -> HostGuestsResponse {
+        let replaces = self.world.get_node(node).guests_edition;
+        self.guests.host(node, HostGuestsRequest { replaces, guests }).await.unwrap()
+    }
+
+    /// Returns the node that `exec` into `reference` is sent to.
+    fn exec_target(&self, reference: &str) -> Result<String, String> {
+        let view = self.world.store.view();
+        let task = crate::control::engines::meant(&view, reference);
+        task.map(|task| task.node_id.clone()).map_err(|error| error.to_string())
+    }
+
+    /// Updates `web` as an admin so that it also publishes `port`. Returns the warnings.
+    async fn publish(&self, port: u32) -> Result<Vec<String>, Status> {
+        let service = self.world.get_service("web");
+        let mut spec = service.spec.unwrap();
+        spec.endpoint.as_mut().unwrap().ports.truncate(1);
+        publish(&mut spec, 81, port);
+        let (service_id, version) = (service.id, service.meta.unwrap().version);
+        let update =
+            UpdateServiceRequest { service_id, version, spec: Some(spec), ..Default::default() };
+        Ok(self.control.update_service(Request::new(update)).await?.into_inner().warnings)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_s_ports_do_not_block_service_updates() {
+    let fixture = Fixture::new().await;
+    let claim = NodeDescription {
+        client_ports: vec![8080, 443],
+        listen_addr: "192.0.2.3:5000".into(),
+        ..honest("w2", "192.0.2.3")
+    };
+    let _session = fixture.register(ATTACKER, claim).await.unwrap();
+    for port in [443, 5000] {
+        let warnings = fixture.publish(port).await.unwrap();
+        assert!(warnings.iter().any(|text| text.starts_with("node w2 uses port")), "{warnings:?}");
+    }
+    // A manager's ports block only what is added.
+    let claim = NodeDescription { client_ports: vec![8080, 443], ..honest("m1", "192.0.2.1") };
+    let _session = fixture.register(MANAGER, claim).await.unwrap();
+    fixture.publish(9000).await.unwrap();
+    let error = fixture.publish(443).await.unwrap_err();
+    assert!(error.message().contains("node m1 uses it"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_cannot_claim_the_container_id_of_another_task() {
+    let fixture = Fixture::new().await;
+    let (own, stolen) = (fixture.task_of(ATTACKER), container_id(&fixture.task_of(VICTIM)));
+    assert_eq!(fixture.exec_target(&container_id(&own)).unwrap(), ATTACKER);
+    for claim in [stolen.clone(), format!("{:f<64}", id::short(&stolen))] {
+        fixture.term.tell(&fixture.agents[0], vec![running_as(&own, claim)]).await.unwrap();
+        assert_eq!(fixture.exec_target(&stolen).unwrap(), VICTIM);
+        assert_eq!(fixture.exec_target(id::short(&stolen)).unwrap(), VICTIM);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_cannot_take_a_node_s_name_or_id_prefix() {
+    let fixture = Fixture::new().await;
+    for name in ["m1", "manager0"] {
+        let _session = fixture.register(ATTACKER, honest(name, "192.0.2.3")).await.unwrap();
+        assert_eq!(fixture.world.store.view().resolve::<Node>(name).unwrap().id, MANAGER);
+        assert_eq!(fixture.exec_target("web.m1").unwrap(), MANAGER);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_cannot_fill_or_keep_growing_a_network() {
+    let fixture = Fixture::new().await;
+    // 29 usable addresses, one of which the node takes; and 254 in a network that would grow.
+    for (network, limit) in [("fixed", 14), ("app", 127)] {
+        let many = || (0..600).map(|number| container(number, "c", network)).collect();
+        for _ in 0..2 {
+            let response = fixture.attach(ATTACKER, many()).await;
+            assert_eq!(response.guests.len(), limit, "{network}");
+            assert!(response.refused[0].reason.contains("at most half"));
+        }
+        assert_eq!(fixture.attach(VICTIM, vec![container(0, "db", network)]).await.refused, []);
+        assert!(
+            fixture.world.store.view().get::<Network>(network).unwrap().more_subnets.is_empty()
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_cannot_backdate_a_name_or_use_a_dotted_alias() {
+    let fixture = Fixture::new().await;
+    fixture.attach(ATTACKER, vec![container(1, "early", "app")]).await;
+    let victim = fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.guests;
+    let renamed = Guest { claimed_at: 1, ..container(1, "db", "app") };
+    let attacker = fixture.attach(ATTACKER, vec![renamed]).await.guests;
+    assert!(attacker[0].claimed_at > victim[0].claimed_at);
+    assert_eq!(fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.guests, victim);
+    let dotted =
+        vec![Guest { aliases: vec!["api.example.com".into()], ..container(3, "c", "app") }];
+    let refused = fixture.attach(ATTACKER, dotted.clone()).await.refused;
+    assert_eq!(Code::from(refused[0].code), Code::PermissionDenied);
+    assert_eq!(fixture.attach(MANAGER, dotted).await.refused, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_s_audit_events_are_attributed_to_it_and_cannot_fill_the_queue() {
+    let fixture = Fixture::new().await;
+    let _session = fixture.register(ATTACKER, honest("m1", "192.0.2.3")).await.unwrap();
+    let (store, recorder) = (fixture.world.store.clone(), Recorder::default());
+    let managers = Managers::Standalone;
+    let service = AuditService { store, managers, recorder: recorder.clone(), clock: clock() };
+    let forged = |number: usize| Deed {
+        at: Some(time::from_nanos(i64::MAX)),
+        user: "root@m1".into(),
+        node: "m1".into(),
+        reported_by: VICTIM.into(),
+        object: number.to_string(),
+        outcome: "x".repeat(10_000),
+        ..Deed::default()
+    };
+    let report = async |node: &str, count: usize| {
+        let report = ReportDeedsRequest { deeds: (0..count).map(forged).collect(), lost: u64::MAX };
+        service.report_deeds(from(node, report)).await.map(drop).map_err(|status| status.code())
+    };
+    assert_eq!(report(ATTACKER, 257).await, Err(Code::InvalidArgument));
+    assert_eq!(report(ATTACKER, 200).await, Ok(()));
+    assert_eq!(report(ATTACKER, 200).await, Err(Code::ResourceExhausted));
+    assert_eq!(report(VICTIM, 1).await, Ok(()));
+    let (events, lost) = recorder.take();
+    assert_eq!((events.len(), lost), (203, 0));
+    for event in &events[..201] {
+        assert_eq!([&*event.node, &*event.reported_by], [ATTACKER; 2]);
+        assert_eq!(event.user, format!("root@{ATTACKER}"));
+        assert!(event.outcome.len() <= 400 && event.at.unwrap().seconds < 2000);
+    }
+    assert_eq!(events[201].node, "w1");
+}

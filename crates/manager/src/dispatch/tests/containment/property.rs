@@ -1,0 +1,192 @@
+//! No sequence of worker messages changes the state of another node.
+
+use std::collections::BTreeMap;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use swarm_api::assignment::Item;
+use swarm_api::{Assignment, Resources, TaskUsage, UsageSample};
+
+use super::*;
+
+/// Names that belong to others, look like theirs, or are free.
+const NAMES: &[&str] = &["w2", "w1", "M1", "m1", "victim0", VICTIM, "web", "db", "a.example.com"];
+const ADDRESSES: &[&str] = &["192.0.2.3", "192.0.2.3", "192.0.2.1", "192.0.2.2", "192.0.2.9"];
+const PORTS: &[u32] = &[8080, 8081, 2377];
+const NETWORKS: &[&str] = &["app", "app", "fixed", "ingress"];
+
+/// A message of the attacker. Indexes select among [`NODES`].
+#[derive(Debug, Clone)]
+enum Message {
+    Register(NodeDescription),
+    /// With a new description, and the usage of a node's task.
+    Heartbeat(NodeDescription, usize),
+    /// The status of a node's task, with the container ID of a node's task.
+    Status(usize, usize, TaskState),
+    Attach(Vec<Guest>),
+    Applied(u64),
+}
+
+fn description() -> impl Strategy<Value = NodeDescription> {
+    let addresses = (select(ADDRESSES), select(ADDRESSES), select(ADDRESSES));
+    (select(NAMES), addresses, vec(select(PORTS), 1..3), any::<u32>(), 0..2u32).prop_map(
+        |(hostname, (data_path, listen, key_of), ports, number, level)| NodeDescription {
+            listen_addr: format!("{listen}:{}", ports[0]),
+            tunnel_keys: honest("", key_of).tunnel_keys,
+            client_ports: ports.clone(),
+            host_ports: ports,
+            host_routes: vec!["10.0.0.0/9".into()],
+            data_path_mtu: number,
+            resources: Some(Resources { nano_cpus: number.into(), ..Resources::default() }),
+            level,
+            ..honest(hostname, data_path)
+        },
+    )
+}
+
+fn attachments() -> impl Strategy<Value = Vec<Guest>> {
+    let one = (select(NAMES), vec(select(NAMES), 0..2), select(NETWORKS), 0..30u8, 0..40usize);
+    let one = one.prop_map(|(name, aliases, network, host, number)| Guest {
+        aliases: aliases.into_iter().map(str::to_owned).collect(),
+        address: if host < 12 { format!("10.0.1.{host}") } else { String::new() },
+        ..container(number, name, network)
+    });
+    vec(one, 0..40)
+}
+
+fn message() -> impl Strategy<Value = Message> {
+    let states =
+        vec![TaskState::Running, TaskState::Running, TaskState::Failed, TaskState::Orphaned];
+    prop_oneof![
+        description().prop_map(Message::Register),
+        (description(), 0..3usize).prop_map(|(new, task)| Message::Heartbeat(new, task)),
+        (0..3usize, 0..3usize, select(states)).prop_map(|(t, c, s)| Message::Status(t, c, s)),
+        attachments().prop_map(Message::Attach),
+        any::<u64>().prop_map(Message::Applied),
+    ]
+}
+
+/// Everything that the attacker must not change.
+#[derive(Debug, PartialEq)]
+struct Others {
+    nodes: Vec<Node>,
+    tasks: Vec<Task>,
+    assignments: Vec<BTreeMap<Key, Assignment>>,
+    /// The node that each name or ID refers to.
+    resolved: Vec<Result<String, String>>,
+}
+
+impl Fixture {
+    /// Sends a message. The managers are free to reject it.
+    async fn send(&mut self, message: Message) {
+        let (session_id, dispatcher) = (self.agents[0].session.clone(), &self.term.dispatcher);
+        match message {
+            Message::Register(description) => {
+                // After a rejection the attacker needs a session to go on.
+                self.agents[0] = match self.register(ATTACKER, description).await {
+                    Ok(agent) => agent,
+                    Err(_) => self.register(ATTACKER, honest("w2", "192.0.2.3")).await.unwrap(),
+                };
+            }
+            Message::Heartbeat(description, node) => {
+                let task_id = self.task_of(NODES[node].0);
+                let heartbeat = HeartbeatRequest {
+                    session_id,
+                    tunnel_keys: description.tunnel_keys.clone(),
+                    description: Some(description),
+                    tasks: vec![TaskUsage { task_id, nano_cpus: u64::MAX, ..Default::default() }],
+                    usage: Some(UsageSample::default()),
+                    ..HeartbeatRequest::default()
+                };
+                let _ = dispatcher.heartbeat(from(ATTACKER, heartbeat)).await;
+            }
+            Message::Status(task, container, state) => {
+                let [task, container] = [task, container].map(|node| self.task_of(NODES[node].0));
+                let mut update = running_as(&task, container_id(&container));
+                update.status.as_mut().unwrap().set_state(state);
+                self.term.tell(&self.agents[0], vec![update]).await.unwrap();
+            }
+            Message::Attach(guests) => drop(self.attach(ATTACKER, guests).await),
+            Message::Applied(version) => {
+                let request = from(ATTACKER, NetworksAppliedRequest { session_id, version });
+                dispatcher.networks_applied(request).await.unwrap();
+            }
+        }
+    }
+
+    fn others(&self) -> Others {
+        let (view, ids) = (self.world.store.view(), [MANAGER, VICTIM]);
+        let tasks: Vec<Task> = ids.iter().flat_map(|id| view.tasks_of_node(id)).cloned().collect();
+        let node =
+            |name| view.resolve::<Node>(name).map(|n| n.id.clone()).map_err(|e| e.to_string());
+        let containers = tasks.iter().map(|task| container_id(&task.id));
+        let containers = containers.flat_map(|id| [id::short(&id).to_owned(), id]);
+        let references = containers.chain(["web.m1".into(), "web.w1".into()]);
+        let resolved = references.map(|reference| self.exec_target(&reference));
+        let resolved = resolved.chain(["m1", "w1", "victim0", VICTIM].map(node)).collect();
+        let assignments = ids.map(|id| without_attacker(assignments_of(&view, id))).into();
+        Others { nodes: ids.map(|id| self.world.get_node(id)).into(), tasks, assignments, resolved }
+    }
+
+    /// Checks the DNS names that the victim receives for the attacker's containers.
+    fn check_attacker_names(&self) {
+        let view = self.world.store.view();
+        let victim_claim = self.world.get_node(VICTIM).guests[0].claimed_at;
+        let mut own: Vec<String> = vec!["w2".into(), ATTACKER.into()];
+        own.extend(view.tasks_of_node(ATTACKER).map(|t| id::short(&container_id(&t.id)).into()));
+        for assignment in assignments_of(&view, VICTIM).into_values() {
+            let Some(Item::Endpoint(endpoint)) = assignment.item else { continue };
+            for backend in endpoint.backends.iter().filter(|backend| backend.node_id == ATTACKER) {
+                let is_harmless = |name: &String| match endpoint.service_name.as_str() {
+                    "" => !name.contains('.') && backend.claimed_at > victim_claim,
+                    _ => own.contains(name),
+                };
+                assert!(backend.names.iter().all(is_harmless), "{backend:?}");
+            }
+        }
+    }
+}
+
+fn without_attacker(mut assignments: BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
+    assignments.retain(|key, _| !matches!(key, Key::Endpoint(owner, _) if owner == ATTACKER));
+    for assignment in assignments.values_mut() {
+        if let Some(Item::Endpoint(endpoint)) = &mut assignment.item {
+            endpoint.backends.retain(|backend| backend.node_id != ATTACKER);
+        }
+    }
+    assignments
+}
+
+async fn run(messages: Vec<Message>) {
+    let mut fixture = Fixture::new().await;
+    fixture.attach(VICTIM, vec![container(99, "db", "app")]).await;
+    fixture.world.rest();
+    let before = fixture.others();
+    assert!(before.resolved.iter().all(Result::is_ok), "{:?}", before.resolved);
+    for message in messages {
+        fixture.send(message).await;
+        // Descriptions in heartbeats are stored at most once a second.
+        seconds(1.0).await;
+        for agent in &fixture.agents {
+            fixture.term.beat(agent).await.unwrap();
+        }
+        fixture.world.now += 1_000_000_000;
+        fixture.world.rest();
+        assert_eq!(fixture.others(), before);
+        fixture.check_attacker_names();
+    }
+    fixture.publish(8081).await.unwrap();
+    let response = fixture.attach(MANAGER, vec![container(98, "late", "fixed")]).await;
+    assert_eq!(response.refused, []);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn no_worker_message_changes_another_node_s_state(messages in vec(message(), 1..12)) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().start_paused(true).build().unwrap().block_on(run(messages));
+    }
+}

@@ -1,0 +1,114 @@
+//! Audits the calls that this node serves itself, and reports the events to the managers.
+//!
+//! Events are queued while no manager is reachable. A node outside a cluster has no audit log, and discards them.
+
+use std::time::{Duration, SystemTime};
+
+use swarm_agent::session_state::{Connection, SessionState};
+use swarm_api::audit_client::AuditClient;
+use swarm_api::time::nanos_of;
+use swarm_api::{Deed, ReportDeedsRequest};
+use swarm_ca::Caller;
+use swarm_manager::identity::authorize::{Effect, effect};
+use swarm_manager::{PendingEvent, Recorder};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+
+/// Interval between reports, and between retries.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of one report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a call waits for its event to be reported first. A node must be able to leave without a manager.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long events wait for a session. `init`, `join` and `unlock` may return before the session starts.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The node's queue of audit events. Clones share it.
+#[derive(Clone)]
+pub struct NodeAudit {
+    recorder: Recorder,
+    session: watch::Receiver<SessionState>,
+}
+
+impl NodeAudit {
+    /// Creates an empty queue. [`Self::run`] reports its events.
+    pub fn new(session: watch::Receiver<SessionState>) -> Self {
+        Self { recorder: Recorder::default(), session }
+    }
+
+    /// Queues an event. Never blocks.
+    pub fn record(&self, event: Deed) {
+        self.recorder.note(event);
+    }
+
+    /// Starts the event of a call to a node-local service, if its rule says that it is audited.
+    pub async fn begin(&self, request: &mut Request<Body>) -> Option<PendingEvent> {
+        match effect(request.uri().path())? {
+            Effect::Audited => Some(self.start(request)),
+            Effect::AuditedFirst => {
+                drop(self.start(request));
+                let connection = self.session.borrow().connection.clone()?;
+                self.report(connection, FLUSH_TIMEOUT).await;
+                None
+            }
+            Effect::ReadOnly | Effect::Tunnel | Effect::Protocol => None,
+        }
+    }
+
+    /// Records that a client's call to a node-local service was denied.
+    pub fn deny(&self, request: &mut Request<Body>, denial: &Status) {
+        self.start(request).fail(denial);
+    }
+
+    fn start(&self, request: &mut Request<Body>) -> PendingEvent {
+        let session = self.session.borrow();
+        // The managers fill in the node, and the user name of root on it.
+        let user = match request.extensions().get() {
+            Some(Caller::Client { client_id }) => {
+                let client = session.client(|client| client.id == *client_id);
+                client.map_or(client_id, |client| &client.name).clone()
+            }
+            _ => String::new(),
+        };
+        // The object of a call whose handler names none is the node itself.
+        let node = session.message.as_ref().and_then(|message| message.node.as_ref());
+        let object = node.map_or_else(|| "node".into(), |node| format!("node {}", node.hostname()));
+        let origin = Deed { user, object, ..Deed::default() };
+        self.recorder.begin(request, origin, nanos_of(SystemTime::now()))
+    }
+
+    /// Reports events until dropped.
+    pub async fn run(mut self) {
+        loop {
+            self.recorder.news().await;
+            let connected = self.session.wait_for(|state| state.connection.is_some());
+            let _ = timeout(SESSION_TIMEOUT, connected).await;
+            let state = self.session.borrow().clone();
+            if let Some(connection) = state.connection {
+                if self.report(connection, REPORT_TIMEOUT).await && self.recorder.has_page() {
+                    continue;
+                }
+            } else if state.message.is_none() {
+                while !self.recorder.take().0.is_empty() {}
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Reports one batch. Returns `false`, with the batch queued again, if no manager accepted it within `limit`.
+    async fn report(&self, connection: Connection, limit: Duration) -> bool {
+        let (deeds, lost) = self.recorder.take();
+        let request = ReportDeedsRequest { deeds: deeds.clone(), lost };
+        let result =
+            timeout(limit, AuditClient::new(connection.channel).report_deeds(request)).await;
+        let is_accepted = matches!(result, Ok(Ok(_)));
+        if !is_accepted {
+            tracing::debug!(?result, "could not report audit events");
+            self.recorder.put_back(deeds, lost);
+        }
+        is_accepted
+    }
+}

@@ -1,0 +1,91 @@
+//! Every mutating call is audited exactly once, with its object and node, however it arrives.
+
+use serde_json::{Value, json};
+use support::docker::Docker;
+use support::eventually;
+
+use super::Outside;
+
+/// Returns one line for each audited call: user, action, object, node and outcome.
+fn events(outside: &Outside) -> Vec<String> {
+    let listed = outside.cluster.ctl("m1", &["audit", "--format", "json"]).ok();
+    let expand = |line: &str| {
+        let event: Value = serde_json::from_str(line).expect("each line is an event");
+        let fields = ["User", "Action", "Object", "Node", "Outcome"];
+        let line = fields.map(|field| event[field].as_str().expect("a string")).join("|");
+        (0..event["Times"].as_u64().expect("a count")).map(move |_| line.clone())
+    };
+    listed.lines().flat_map(expand).collect()
+}
+
+#[test]
+fn every_mutating_call_is_audited_once_with_its_object_and_node() {
+    let outside = Outside::new(1, 1);
+    let cluster = &outside.cluster;
+    outside.invite("admin", "--role admin");
+    outside.invite("ops", "--role operator --stack shop");
+    outside.wait_served("admin");
+    outside.wait_served("ops");
+    cluster.sleepers("web", "--constraint node.hostname==w1");
+    cluster.wait_running("m1", "web", 1);
+    let task = cluster.shell("w1", "swarmctl container ls --format {{.Names}}").ok();
+
+    // Remote: node-local gRPC services, the Docker API, the control API, and a forwarded call.
+    for line in [
+        "volume create v1",
+        "volume rm v1",
+        "manifest create list:1 busybox",
+        "image tag busybox copy:1",
+        "network create overlay1",
+        "exec web true",
+    ] {
+        outside.ctl("admin", line).ok();
+    }
+    outside.ctl("ops", "volume create v2").refused();
+    // Local, on a worker and a manager. Some of these routes call a gRPC service.
+    let docker = |node: &str, path: &str, body: Value| {
+        Docker::at(&cluster.docker_socket(node)).post(path, &body).expect("the daemon responds");
+    };
+    docker("w1", "/volumes/create", json!({"Name": "v3"}));
+    docker("w1", "/networks/create", json!({"Name": "bridge1"}));
+    docker("m1", "/networks/create", json!({"Name": "overlay2", "Driver": "overlay"}));
+    docker("w1", "/containers/create?name=c1", json!({"Image": "busybox", "Cmd": ["true"]}));
+    docker("w1", "/containers/missing/stop", json!({}));
+    cluster.shell("w1", "swarmctl container rm c1").ok();
+    std::fs::write(outside.home.path().join("Dockerfile"), "FROM busybox\nRUN false\n").unwrap();
+    assert_ne!(outside.ctl("admin", "build -t broken:1 .").code, Some(0));
+    cluster.ctl("w1", &["leave"]).ok();
+
+    let expected = [
+        "root@m1|init|node m1|m1|done",
+        "anonymous|issue_certificate|node w1|m1|done",
+        "root@w1|join|node w1|w1|done",
+        "admin|create_volume|volume v1|m1|done",
+        "admin|remove_volume|volume v1|m1|done",
+        "admin|join_images|image list:1|m1|done",
+        "admin|tag_image|image copy:1 from busybox|m1|done",
+        "admin|create_network|network overlay1|m1|done",
+        &format!("admin|exec|container {task}|w1|done"),
+        "ops|create_volume|node m1|m1|PermissionDenied",
+        "root@w1|create_volume|volume v3|w1|done",
+        "root@w1|create_network|network bridge1|w1|done",
+        "root@m1|create_network|network overlay2|m1|done",
+        "root@w1|create_container|container c1|w1|done",
+        "root@w1|stop|container missing|w1|404",
+        "root@w1|remove_container|container c1|w1|done",
+        "admin|build_image|image broken:1|m1|500",
+        "root@w1|leave|node w1|w1|unknown",
+    ];
+    let events = eventually("all events are recorded", || {
+        let events = events(&outside);
+        let missing = expected.iter().find(|line| !events.iter().any(|event| event == *line));
+        missing.map_or(Ok(events.clone()), |line| Err(format!("{line} is not in {events:#?}")))
+    });
+    // No call was also recorded by another layer, under any name.
+    let action = |line: &str| line.split('|').nth(1).map(str::to_owned);
+    for line in expected {
+        let recorded = events.iter().filter(|event| action(event) == action(line)).count();
+        let made = expected.iter().filter(|other| action(other) == action(line)).count();
+        assert_eq!(recorded, made, "{line} in {events:#?}");
+    }
+}
