@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
+use support::docker::DockerCli;
 use support::{Cluster, Outcome};
 
 /// Attempts of each race. They are lost within a few by engines that can lose them.
@@ -145,4 +146,60 @@ fn devices_that_are_links_by_now_write_nothing_of_the_host() {
     assert_eq!(target.sh("echo lost > /dev/null; echo up").ok(), "up");
     assert_eq!(value(), before);
     target.assert_untouched();
+}
+
+#[test]
+fn no_combination_of_build_mounts_and_symlinks_reaches_the_host() {
+    let target = Target::new();
+    let (host, context) = (target.path(), tempfile::tempdir().expect("a directory"));
+    fs::write(context.path().join("file"), "from the context").expect("writable");
+    let build = |steps: &str| {
+        let dockerfile = format!("FROM busybox AS base\n{steps}\n");
+        fs::write(context.path().join("Dockerfile"), &dockerfile).expect("writable");
+        let built = target.ctl(&["build", context.path().to_str().expect("UTF-8")]);
+        let log = format!("{}{}", built.stdout, built.stderr);
+        assert!(!log.contains("the host's"), "{dockerfile}{log}");
+        target.assert_untouched();
+        log
+    };
+    for (id, link) in ["/", host].into_iter().enumerate() {
+        // The same hostile directories exist in a stage, as /a and /b, and in two caches.
+        let fill = format!("mkdir -p /a /b{host}; ln -sfn {link} /a/r; ln -sfn {host} /b/dev");
+        let caches =
+            format!("--mount=type=cache,id=a{id},target=/a --mount=type=cache,id=b{id},target=/b");
+        let prepare = format!("RUN {fill}\nRUN {caches} {fill}\nFROM base");
+        for kind in ["cache", "bind"] {
+            let mount = |name: &str, path: &str| match kind {
+                "cache" => format!("--mount=type=cache,id={name}{id},target={path}"),
+                _ => format!("--mount=type=bind,rw,from=base,source=/{name},target={path}"),
+            };
+            for parent in ["/dev/shm/a", "/sys/devices/virtual/net/lo", "/m"] {
+                let mounts =
+                    format!("{} {}", mount("a", parent), mount("b", &format!("{parent}/r")));
+                let log = build(&format!(
+                    "{prepare}\nRUN {mounts} cat {parent}/r/marker {parent}/r/dev/marker; \
+                     touch {parent}/r/new; echo step-$((6*7))\n\
+                     COPY file /a/r/\nCOPY file /b/dev/\nRUN cat /a/r/marker /b/dev/marker; true"
+                ));
+                let expected =
+                    if link == "/" { "resolves to the root directory" } else { "step-42" };
+                assert!(log.contains(expected), "{log}");
+            }
+        }
+    }
+}
+
+#[test]
+fn docker_cp_respects_a_read_only_root_and_copies_the_root_directory() {
+    let target = Target::new();
+    let Some(docker) = DockerCli::on(&target.cluster, "m1") else { return };
+    let local = tempfile::tempdir().expect("a directory");
+    let shell = |line: &str| docker.shell(&format!("cd {} && {line}", local.path().display()));
+    shell("docker run --rm -v shared:/vol busybox ln -s /etc /vol/out").ok();
+    shell("echo text > file; docker create --name ro --read-only -v shared:/vol busybox true").ok();
+    let rejected = shell("docker cp file ro:/vol/out/");
+    assert!(rejected.stderr.contains("container rootfs is marked read-only"), "{rejected:#?}");
+    shell("docker cp file ro:/vol/").ok();
+    let copied = shell("docker cp ro:/ out && ! test -e out/etc/file && cat out/vol/file");
+    assert_eq!(copied.ok(), "text");
 }

@@ -1,4 +1,4 @@
-//! The cgroups of containers, in version 1 and version 2. libcontainer applies the limits.
+//! The cgroups of containers, in version 1 and version 2. libcgroups applies the limits.
 //!
 //! - [`subtree`]: enables controllers for the containers' groups (version 2).
 //! - [`device`]: restricts the use of devices.
@@ -28,7 +28,7 @@ const REMOVAL_PAUSE: Duration = Duration::from_millis(5);
 
 /// The folder with all hierarchies.
 pub const ROOT: &str = "/sys/fs/cgroup";
-/// The controllers of version 1 for which libcontainer creates groups.
+/// The controllers of version 1 for which libcgroups creates groups.
 const V1_CONTROLLERS: &[&str] = &[
     "blkio",
     "cpu",
@@ -57,6 +57,11 @@ pub fn unified() -> bool {
 pub fn prepare(cgroup: &str) -> Result<(), SubtreeError> {
     let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| unified()) else { return Ok(()) };
     subtree::prepare(Path::new(ROOT), &group_of("self").unwrap_or_default(), parent)
+}
+
+/// Returns the cgroup of the process that copies the files of a stopped container.
+pub fn file_helper(cgroup: &str) -> String {
+    format!("{cgroup}-files")
 }
 
 /// Whether the host can restrict devices. Version 2 always can.
@@ -142,7 +147,7 @@ fn cgroup_mount(line: &str) -> Option<PathBuf> {
     known.then(|| PathBuf::from(point))
 }
 
-/// Creates the container's groups before libcontainer does. They then belong to the host's root, so that a container with its own
+/// Creates the container's groups before libcgroups does. They then belong to the host's root, so that a container with its own
 /// user namespace cannot change its limits.
 pub fn create(cgroup: &str) -> io::Result<()> {
     let is_joined = |mount: &PathBuf| {
@@ -184,7 +189,7 @@ pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Restricts the container to these devices. On version 1 this replaces libcontainer's rules, which permit more.
+/// Restricts the container to these devices. On version 1 this replaces libcgroups' rules, which permit more.
 pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     let relative = cgroup.trim_start_matches('/');
     if unified() {

@@ -12,6 +12,7 @@ mod engine;
 mod error;
 mod excerpt;
 pub mod image;
+mod inode;
 pub mod log;
 pub mod plan;
 pub mod profile;

@@ -183,7 +183,6 @@ pub enum Filter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cover {
     pub target: PathBuf,
-    pub is_folder: bool,
 }
 
 /// A mount whose source exists.
@@ -219,6 +218,11 @@ impl PlanMount {
         match self {
             Self::Bind { target, .. } | Self::Tmpfs { target, .. } => target,
         }
+    }
+
+    /// Returns whether mounts below this one propagate to the host.
+    pub fn is_shared(&self) -> bool {
+        matches!(self, Self::Bind { propagation, .. } if propagation.is_shared())
     }
 
     /// The name of the volume that is mounted, if it is one.

@@ -1,7 +1,7 @@
 //! The shim: one small process beside each container. It reads the container's output, writes its log, reaps its processes,
 //! reports its exit and answers requests on a socket. It outlives the daemon that started it.
 //!
-//! The shim has one thread and keeps almost nothing in memory. Whatever needs more (libcontainer, JSON, image files) runs in a
+//! The shim has one thread and keeps almost nothing in memory. Whatever needs more (mounts, JSON, image files) runs in a
 //! forked child that ends when it is done:
 //!
 //! - `setup` makes the container: its root file system, mounts, users and cgroup.
@@ -213,8 +213,8 @@ fn blocked_signals() -> SigSet {
     set
 }
 
-/// Waits for the child that makes the container, and reads its report. The pipe has no end to wait for, because the container's
-/// first process keeps a copy of its writing end until it executes its command.
+/// Waits for the child that makes the container, and reads its report. The read does not wait for the end of the pipe, because
+/// the container's first process may still hold its writing end.
 fn setup_report(result: OwnedFd, child: Pid) -> Report {
     let ended = nix::sys::wait::waitpid(child, None);
     serde_json::from_str(&read_available(result))

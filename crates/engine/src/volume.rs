@@ -55,6 +55,8 @@ pub(crate) struct Content {
     pub path: PathBuf,
     pub read_only: bool,
     pub recursive: bool,
+    /// The `MOUNT_ATTR_*` flags other than read-only.
+    pub flags: u64,
 }
 
 /// A volume.
@@ -240,12 +242,17 @@ impl VolumeStore {
     /// network file system until its server answers or the kernel gives up.
     pub(crate) fn content(&self, volume: &Volume) -> Result<Content, EngineError> {
         let failed = |reason| EngineError::VolumeMount { volume: volume.name.clone(), reason };
-        let own = Content { path: volume.mountpoint.clone(), read_only: false, recursive: false };
+        let own = Content {
+            path: volume.mountpoint.clone(),
+            read_only: false,
+            recursive: false,
+            flags: libc::MOUNT_ATTR_NODEV,
+        };
         match Device::of(&volume.options).map_err(failed)? {
             None => Ok(own),
-            Some(Device::Path { path, read_only, recursive }) => {
+            Some(Device::Path { path, read_only, recursive, flags }) => {
                 if path.exists() {
-                    Ok(Content { path, read_only, recursive })
+                    Ok(Content { path, read_only, recursive, flags })
                 } else {
                     Err(failed(format!("{} does not exist on this node", path.display())))
                 }

@@ -64,6 +64,8 @@ pub enum FileAction {
 
 /// Exit code of a [`FileAction`] whose path does not exist.
 pub const NO_FILE: i32 = 2;
+/// Exit code of a [`FileAction`] that would write to a read-only mount.
+pub const READ_ONLY: i32 = 3;
 
 /// A file or folder of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! What a container may use, as libcontainer reads it.
+//! What a container may use, as libcgroups reads it.
 
 use serde_json::{Value, json};
 

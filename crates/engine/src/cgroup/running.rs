@@ -1,5 +1,4 @@
-//! Changes the limits of running containers, and suspends them. libcontainer's own library for cgroups does this, as for new
-//! containers.
+//! Moves a container's first process into its cgroup, sets the limits, and freezes containers. libcgroups writes the files.
 
 use std::fs;
 use std::io;
@@ -9,6 +8,7 @@ use libcgroups::common::{
     AnyCgroupManager, CgroupConfig, CgroupManager, ControllerOpt, FreezerState,
     create_cgroup_manager,
 };
+use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::LinuxResources;
 
 use super::limits::resources;
@@ -22,7 +22,18 @@ fn manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
         systemd_cgroup: false,
         container_name: String::new(),
     };
-    create_cgroup_manager(config).map_err(io::Error::other)
+    let is_rootless = libcontainer::utils::is_in_new_userns().unwrap_or(false);
+    Ok(create_cgroup_manager(config).map_err(io::Error::other)?.with_rootless(is_rootless))
+}
+
+/// Creates the plan's cgroup, moves the process `pid` into it, and applies the limits and device rules.
+pub fn attach(plan: &Plan, pid: i32) -> io::Result<()> {
+    // libcgroups takes the `Pid` of another version of nix, which is only available through this type.
+    let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
+    manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
+    limit(plan)?;
+    // On version 1, the device rules are part of the limits.
+    if unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
 }
 
 /// Gives a running container the limits of its plan.

@@ -12,6 +12,8 @@ use rustix::fs::{fgetxattr, flistxattr, major, minor};
 use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
+use crate::inode::Inode;
+
 /// Most bytes of a file's extended attributes, and of one of them: the kernel's limit.
 const MAX_ATTRIBUTES: usize = 64 << 10;
 /// Hides what the layers below have in a folder.
@@ -49,25 +51,19 @@ impl<W: Write> Entries<W> {
         self.tar.into_inner()?.flush()
     }
 
-    /// Adds what was found. `open` opens it for reading if it is a file or folder, and `target` tells where it leads if it is a
-    /// link.
-    pub fn add(
-        &mut self,
-        name: &Path,
-        found: &Metadata,
-        open: impl FnOnce() -> io::Result<File>,
-        target: impl FnOnce() -> io::Result<PathBuf>,
-    ) -> io::Result<()> {
+    /// Adds a file of any type under `name`.
+    pub fn add(&mut self, name: &Path, inode: &Inode) -> io::Result<()> {
+        let found = inode.metadata();
         if found.is_file() {
-            self.add_file(name, &open()?)
+            self.add_file(name, &inode.open()?)
         } else if found.is_dir() {
-            let attributes = attributes(&open()?)?;
+            let attributes = attributes(&inode.open()?)?;
             let is_opaque = attributes.iter().any(|(name, _)| name == OPAQUE_ATTRIBUTE);
             self.add_attributes(attributes, name)?;
             self.tar.append_data(&mut self.header(found), name, io::empty())?;
             if is_opaque { self.mark(&name.join(OPAQUE)) } else { Ok(()) }
         } else if found.is_symlink() {
-            self.tar.append_link(&mut self.header(found), name, target()?)
+            self.tar.append_link(&mut self.header(found), name, inode.link_target()?)
         } else if found.file_type().is_socket() {
             // It means nothing without the program that listens on it.
             Ok(())

@@ -1,8 +1,7 @@
 //! Writes what a container has changed as the archive of a layer, in which `.wh.NAME` stands for something that was removed.
 
-use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use super::entries::Entries;
@@ -51,14 +50,10 @@ fn add(archive: &mut Entries<impl Write>, upper: &Upper, change: &Change) -> io:
         return refuse("no image can have a name that begins with .wh.".to_owned());
     }
     let found = upper.find(&change.path)?;
-    let meta = found.metadata()?;
+    let meta = found.metadata();
     // Most of it may be holes, which take no room here but all of it in a layer.
     if meta.is_file() && meta.len() > MAX_BLOB {
         return refuse(format!("it has {} bytes, and a layer at most {MAX_BLOB}", meta.len()));
     }
-    let target = || {
-        let target = rustix::fs::readlinkat(&found, "", Vec::new())?;
-        Ok(PathBuf::from(OsString::from_vec(target.into_bytes())))
-    };
-    archive.add(name, &meta, || upper::open(&found), target)
+    archive.add(name, &found)
 }

@@ -1,13 +1,14 @@
 //! The writable folder of a container's overlay, as the host's root reads it. The container may change it meanwhile, so no link
 //! in it is followed: it could lead to files of the host.
 
-use std::fs::{self, File, ReadDir};
+use std::fs::{self, ReadDir};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
 
+use crate::inode::{Inode, descriptor_path};
 use crate::plan::Plan;
 
 pub struct Upper(OwnedFd);
@@ -24,31 +25,22 @@ impl Upper {
     }
 
     /// What is at a path of the container, if that is reached through folders alone. It is open for questions only.
-    pub fn find(&self, path: &Path) -> io::Result<File> {
+    pub fn find(&self, path: &Path) -> io::Result<Inode> {
         let path = path.strip_prefix("/").unwrap_or(path);
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Ok(openat2(&self.0, path, flags, Mode::empty(), resolve)?.into())
+        Inode::new(openat2(&self.0, path, flags, Mode::empty(), resolve)?)
     }
 
     /// The entries of a folder; `None` if it has just been removed.
     pub fn entries(&self, folder: &Path) -> io::Result<Option<ReadDir>> {
-        match self.find(folder).and_then(|found| fs::read_dir(path_of(&found))) {
+        match self.find(folder).and_then(|found| fs::read_dir(descriptor_path(&found))) {
             Ok(entries) => Ok(Some(entries)),
             Err(error) if is_gone(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
-}
-
-/// Opens what was found for reading.
-pub fn open(found: &File) -> io::Result<File> {
-    File::open(path_of(found))
-}
-
-fn path_of(found: &File) -> String {
-    format!("/proc/self/fd/{}", found.as_raw_fd())
 }
 
 /// Whether the container has removed or replaced the file since it was listed.

@@ -32,10 +32,10 @@ pub fn covers(mounts: &[PlanMount], hidden: &[PathBuf], root: &Path) -> Vec<Cove
 /// What hides `place` in a bind of the folder `source`; `None` if the bind does not show it.
 fn cover(source: &Path, target: &Path, place: &Path) -> Option<Cover> {
     if source.starts_with(place) {
-        return Some(Cover { target: target.to_owned(), is_folder: true });
+        return Some(Cover { target: target.to_owned() });
     }
     let below = place.strip_prefix(source).ok()?;
-    Some(Cover { target: target.join(below), is_folder: place.is_dir() })
+    Some(Cover { target: target.join(below) })
 }
 
 #[cfg(test)]
@@ -70,17 +70,17 @@ mod tests {
             };
             let mounts: Vec<PlanMount> = binds.iter().map(bind).collect();
             let covers = covers(&mounts, &hidden, &path("state"));
-            let shown = |c: Cover| (c.target.display().to_string(), c.is_folder);
+            let shown = |c: Cover| c.target.display().to_string();
             covers.into_iter().map(shown).collect::<Vec<_>>()
         };
-        let both = |at: &str| vec![(format!("{at}/own"), true), (format!("{at}/a.sock"), false)];
+        let both = |at: &str| vec![format!("{at}/own"), format!("{at}/a.sock")];
         assert_eq!(targets(&[("run", "/x")]), both("/x"));
         assert_eq!(targets(&[("link", "/x")]), both("/x"), "a link leads there too");
         assert_eq!(targets(&[("", "/x")]), both("/x/run"));
-        assert_eq!(targets(&[("run/own/sub", "/x")]), [("/x".to_owned(), true)]);
+        assert_eq!(targets(&[("run/own/sub", "/x")]), ["/x"]);
         let elsewhere = [("other", "/x"), ("run/own/b.sock", "/y"), ("run/a.sock", "/z")];
         assert!(targets(&elsewhere).is_empty());
         let replaced = targets(&[("run", "/x"), ("run/a.sock", "/x/a.sock")]);
-        assert_eq!(replaced, [("/x/own".to_owned(), true)]);
+        assert_eq!(replaced, ["/x/own"]);
     }
 }

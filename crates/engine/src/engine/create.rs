@@ -289,7 +289,7 @@ impl Engine {
                         recursive: *recursive,
                         copy_up: false,
                         volume: None,
-                        flags: 0,
+                        flags: self.bind_flags(source),
                     }
                 }
                 MountKind::Volume { name, read_only, nocopy, labels, options } => {
@@ -306,13 +306,24 @@ impl Engine {
             });
         }
         for target in image.volumes.keys().map(PathBuf::from) {
-            if !mounts.iter().any(|mount| *mount.target() == target) {
+            // A mount below a shared bind mount would appear on the host, which an image must not request.
+            let replaces = |mount: &PlanMount| {
+                *mount.target() == target
+                    || (mount.is_shared() && target.starts_with(mount.target()))
+            };
+            if !mounts.iter().any(replaces) {
                 let none = BTreeMap::new;
                 let volume = self.volume(id, "", none(), none(), anonymous)?;
                 mounts.push(volume_mount(volume, target, false, true));
             }
         }
         Ok(mounts)
+    }
+
+    /// Returns the `MOUNT_ATTR_*` flags of a bind mount. Device nodes in the engine's directory come from images and containers
+    /// (layers, build caches, volumes), so they must not work.
+    fn bind_flags(&self, source: &Path) -> u64 {
+        if source.starts_with(&self.inner.config.root) { libc::MOUNT_ATTR_NODEV } else { 0 }
     }
 
     fn volume(
@@ -421,7 +432,7 @@ fn volume_mount(
         recursive: content.recursive,
         copy_up: copy_up && !content.read_only,
         volume: Some(name),
-        flags: 0,
+        flags: content.flags,
     }
 }
 

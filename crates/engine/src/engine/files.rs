@@ -39,7 +39,12 @@ impl Engine {
         let container = entry.name();
         let io = |error| EngineError::io(format!("open the files of container {container}"))(error);
         let engine = self.clone();
-        let shim = blocking(move || engine.shim()).await?;
+        let group = entry.record().plan.cgroup.clone();
+        let shim = blocking(move || {
+            crate::cgroup::prepare(&group)?;
+            engine.shim()
+        });
+        let shim = shim.await?;
         let action = serde_json::to_string(action).map_err(|error| io(error.into()))?;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim)

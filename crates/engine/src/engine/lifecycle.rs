@@ -286,6 +286,7 @@ impl Engine {
         blocking(move || {
             let context = |what: &str| EngineError::io(format!("remove {what} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
+            cgroup::remove(&cgroup::file_helper(&cgroup)).map_err(context("cgroup"))?;
             // Without a record, the notes would mean that its volumes go too.
             absent(fs::remove_file(dir.join(file::VOLUMES))).map_err(context("notes"))?;
             // The record is removed first. After a crash, the next start removes folders without a record.

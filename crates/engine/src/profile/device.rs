@@ -1,5 +1,5 @@
 //! The devices that containers may use: the harmless ones in `/dev`, and those that one is given. They may also create device
-//! nodes, which does not permit them to open the devices. `shim::setup::config` and `cgroup::device` apply the rules.
+//! nodes, which does not permit them to open the devices. `cgroup::device` applies the rules.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};

@@ -3,7 +3,7 @@
 //! shim, which reports its end.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read};
+use std::io::Read;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
@@ -16,17 +16,18 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::{ForkResult, Gid, Pid, Uid, fchown};
 
 use super::pipe::{pipe, read_available, set_nonblocking};
-use super::process::{Confinement, execute, find, reset_signals, search_path, set_oom_score};
-use super::status::{NOT_EXECUTABLE, NOT_FOUND, exit, fail};
+use super::process::{
+    Confinement, change_directory, environment, execute, find, reset_signals, search_path,
+    set_environment, set_limit, set_oom_score,
+};
+use super::status::{exit, fail};
 use super::stdio::{Inside, Outside, of_terminal, pipes};
-use super::user::{self, Here, User};
+use super::user::{self, Here};
 use super::user_namespace::check_user;
 use super::{failure, files, filter, stdio, terminal};
 use crate::apparmor;
-use crate::excerpt::excerpt;
 use crate::plan::{Filter, Plan, file};
 use crate::profile;
-use crate::spec::Ulimit;
 use crate::wire::{Command, Failure, FileAction, Streams, TerminalSize};
 
 /// A command that was started.
@@ -43,10 +44,6 @@ const STATUS: RawFd = 3;
 const PID: RawFd = 4;
 /// Descriptor of the socket on which the system call filter is registered.
 const NOTIFIER: RawFd = 5;
-
-/// Capabilities for reading and writing all files.
-pub const FILE_CAPABILITIES: [&str; 4] =
-    ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
 
 /// Longest wait for the command's process, in milliseconds. A frozen container, or a working directory on a server that is
 /// gone, would block the shim for ever, and nobody could stop the container.
@@ -265,16 +262,11 @@ fn fork_into_container() {
 
 /// Works on files as the container's root, with the capabilities for that alone, whatever the container has.
 fn work_on_files(action: &FileAction, confinement: Confinement) -> ! {
-    let capabilities = FILE_CAPABILITIES.map(str::to_owned).to_vec();
-    let confinement = Confinement { capabilities, ..confinement };
-    let root = User { uid: 0, gid: 0, groups: vec![0], home: String::new() };
-    let _uncovered = files::uncover(action);
-    if let Err(problem) = confinement.apply(|| root.apply()) {
-        fail(STATUS, &problem);
-    }
+    let confined =
+        files::confine(action, confinement).unwrap_or_else(|problem| fail(STATUS, &problem));
     fork_into_container();
     let _ = nix::unistd::close(STATUS);
-    exit(files::run(action))
+    exit(confined.run())
 }
 
 fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
@@ -309,10 +301,10 @@ fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<
         let stream = unsafe { BorrowedFd::borrow_raw(stream) };
         let _ = fchown(stream, Some(Uid::from_raw(user.uid)), None);
     }
-    let env = environment(plan, command, &user);
+    let env = environment(plan, &command.env, &user);
     set_environment(&env);
     let workdir = command.workdir.as_deref().unwrap_or(&plan.workdir);
-    enter(workdir)?;
+    change_directory(workdir)?;
     let name = command.args.first().ok_or_else(|| failure("no command specified"))?;
     if plan.no_new_privileges {
         let _ = nix::sys::prctl::set_no_new_privs();
@@ -324,23 +316,6 @@ fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<
     find(name, search_path(&env))
 }
 
-/// Makes it the working directory. Failures have the codes that shells give for commands that cannot run.
-fn enter(workdir: &str) -> Result<(), Failure> {
-    let refuse = |reason: &str, code| {
-        let message = format!("working directory \"{}\" {reason}", excerpt(workdir));
-        Failure { message, code }
-    };
-    if !workdir.starts_with('/') {
-        return Err(refuse("must be an absolute path", NOT_EXECUTABLE));
-    }
-    // The second call fails if the folder is outside of the container's root.
-    let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
-    entered.map(drop).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => refuse("does not exist", NOT_FOUND),
-        _ => refuse(&format!("cannot be entered: {error}"), NOT_EXECUTABLE),
-    })
-}
-
 /// The command with a type for its terminal, as Docker gives it, unless it or the container has one.
 fn with_terminal_type(plan: &Plan, command: &Command, has_terminal: bool) -> Command {
     let mut command = command.clone();
@@ -349,33 +324,4 @@ fn with_terminal_type(plan: &Plan, command: &Command, has_terminal: bool) -> Com
         command.env.push("TERM=xterm".to_owned());
     }
     command
-}
-
-fn environment(plan: &Plan, command: &Command, user: &User) -> Vec<String> {
-    let mut env = plan.environment();
-    env.extend(command.env.iter().cloned());
-    if !env.iter().any(|entry| entry.starts_with("HOME=")) {
-        env.push(format!("HOME={}", user.home));
-    }
-    env
-}
-
-fn set_environment(env: &[String]) {
-    for (name, _) in std::env::vars_os() {
-        // SAFETY: this process has one thread.
-        unsafe { std::env::remove_var(name) };
-    }
-    for (name, value) in env.iter().filter_map(|entry| entry.split_once('=')) {
-        if !name.is_empty() {
-            // SAFETY: this process has one thread.
-            unsafe { std::env::set_var(name, value) };
-        }
-    }
-}
-
-fn set_limit(limit: &Ulimit) -> Result<(), Failure> {
-    crate::ulimit::permit(limit).map_err(failure)?;
-    let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
-    nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
-        .map_err(|e| failure(format!("set ulimit {}: {e}", limit.name)))
 }

@@ -1,115 +1,72 @@
 //! The last steps of a container's process before it runs its command: it finds the command, gives up capabilities, loads the
 //! system call filter and executes. The first process and commands run by `exec` take the same steps, so both are confined
-//! alike. libcontainer's own exec would leave the filter out.
+//! alike.
 
-mod init;
+pub mod init;
 
-use std::collections::HashMap;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
-use libcontainer::oci_spec::runtime::Spec;
-use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal};
 
-use super::capabilities;
 use super::pipe::send_descriptors;
-use super::status::{NOT_EXECUTABLE, NOT_FOUND, fail, report};
-use super::terminal;
-use super::user_namespace::Entry;
+use super::status::{NOT_EXECUTABLE, NOT_FOUND};
+use super::user::User;
+use super::{capabilities, failure};
 use crate::excerpt::excerpt;
-use crate::wire::{Failure, TerminalSize};
+use crate::plan::Plan;
+use crate::spec::Ulimit;
+use crate::wire::Failure;
 
-/// What the first process does after libcontainer has made its surroundings.
-#[derive(Clone)]
-pub struct Payload {
-    pub confinement: Confinement,
-    /// The pipe for failures. A successful execution closes it.
-    pub status: RawFd,
-    /// Whether a small init process runs as pid 1, with the command as its child.
-    pub init: bool,
-    /// How the process enters its user namespace, if it has one.
-    pub entry: Option<Entry>,
-    /// The environment as `NAME=value`, in the order that the command gets.
-    pub env: Vec<String>,
-    /// The size of the process's terminal, and the host's id of its user. Until it is opened, standard input is the socket to
-    /// the shim.
-    pub terminal: Option<(TerminalSize, u32)>,
+/// Returns the container's environment with the `extra` variables and a default for `HOME`.
+pub fn environment(plan: &Plan, extra: &[String], user: &User) -> Vec<String> {
+    let mut env = plan.environment();
+    env.extend(extra.iter().cloned());
+    if !env.iter().any(|entry| entry.starts_with("HOME=")) {
+        env.push(format!("HOME={}", user.home));
+    }
+    env
 }
 
-impl Payload {
-    fn command(spec: &Spec) -> Result<(PathBuf, Vec<String>), Failure> {
-        let process = spec.process().as_ref();
-        let args = process.and_then(|p| p.args().clone()).unwrap_or_default();
-        let env = process.and_then(|p| p.env().clone()).unwrap_or_default();
-        let Some(name) = args.first() else {
-            return Err(Failure { message: "no command specified".to_owned(), code: NOT_FOUND });
-        };
-        Ok((find(name, search_path(&env))?, args))
+/// Replaces the environment of this process, which must be single-threaded.
+pub fn set_environment(env: &[String]) {
+    for (name, _) in std::env::vars_os() {
+        // SAFETY: this process has one thread.
+        unsafe { std::env::remove_var(name) };
     }
-}
-
-impl Executor for Payload {
-    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        let terminal = self.terminal.map_or(Ok(()), |(size, owner)| terminal::begin(size, owner));
-        terminal.and_then(|()| Self::command(spec).map(drop)).map_err(|failure| {
-            report(self.status, &failure);
-            ExecutorValidationError::ArgValidationError(failure.message)
-        })
-    }
-
-    fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        let confined = match &self.entry {
-            // Only a process with the container's user can find out which commands it may execute.
-            Some(entry) => entry
-                .enter()
-                .and_then(|()| self.confinement.apply(|| entry.become_user()))
-                .and_then(|()| Self::command(spec)),
-            None => Self::command(spec)
-                .and_then(|command| self.confinement.apply(|| Ok(())).map(|()| command)),
-        };
-        let failure = match confined {
-            Ok((path, args)) => {
-                if self.init {
-                    init::fork_command(self.status);
-                }
-                if self.terminal.is_some() {
-                    // Without it, the command works, but Ctrl-C does not.
-                    let _ = terminal::control();
-                }
-                execute(&path, &args)
-            }
-            Err(failure) => failure,
-        };
-        fail(self.status, &failure)
-    }
-
-    fn setup_envs(
-        &self,
-        envs: HashMap<String, String>,
-    ) -> Result<(), libcontainer::workload::ExecutorSetEnvsError> {
-        for (name, _) in std::env::vars_os() {
-            // SAFETY: this process has one thread.
-            unsafe { std::env::remove_var(name) };
-        }
-        for (name, value) in ordered(envs, &self.env) {
+    for (name, value) in env.iter().filter_map(|entry| entry.split_once('=')) {
+        if !name.is_empty() {
             // SAFETY: this process has one thread.
             unsafe { std::env::set_var(name, value) };
         }
-        Ok(())
     }
 }
 
-/// Sorts the variables as in `like`. Those that it does not have, such as an added `HOME`, come last.
-fn ordered(envs: HashMap<String, String>, like: &[String]) -> Vec<(String, String)> {
-    let name_of = |entry: &String| entry.split_once('=').map_or(entry.clone(), |(n, _)| n.into());
-    let names: Vec<String> = like.iter().map(name_of).collect();
-    let place = |name: &String| names.iter().position(|n| n == name).unwrap_or(names.len());
-    let mut envs: Vec<_> = envs.into_iter().collect();
-    envs.sort_by_cached_key(|(name, _)| (place(name), name.clone()));
-    envs
+/// Sets a resource limit of this process.
+pub fn set_limit(limit: &Ulimit) -> Result<(), Failure> {
+    crate::ulimit::permit(limit).map_err(failure)?;
+    let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
+    nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
+        .map_err(|e| failure(format!("set ulimit {}: {e}", limit.name)))
+}
+
+/// Changes the working directory. Failures have the codes that shells give for commands that cannot run.
+pub fn change_directory(workdir: &str) -> Result<(), Failure> {
+    let refuse = |reason: &str, code| {
+        let message = format!("working directory \"{}\" {reason}", excerpt(workdir));
+        Failure { message, code }
+    };
+    if !workdir.starts_with('/') {
+        return Err(refuse("must be an absolute path", NOT_EXECUTABLE));
+    }
+    // The second call fails if the directory is outside of the container's root.
+    let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
+    entered.map(drop).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => refuse("does not exist", NOT_FOUND),
+        _ => refuse(&format!("cannot be entered: {error}"), NOT_EXECUTABLE),
+    })
 }
 
 /// The value of `PATH` in an environment list.

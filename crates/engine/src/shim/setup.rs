@@ -1,41 +1,44 @@
-//! Makes the container: mounts, secrets, user, configuration, then libcontainer's create. This runs in a child of the shim, in
-//! the shim's mount namespace. When the child ends, the container's first process becomes a child of the shim.
+//! Creates the container. This runs in a child of the shim, in the shim's mount namespace: it mounts the image, reads the
+//! secrets, resolves the user, fills empty volumes, and forks the container's [first process](first_process). When this child
+//! exits, the first process becomes a child of the shim.
 
 mod config;
 mod copy_up;
+mod first_process;
+pub mod launch;
 pub mod mounts;
+pub mod namespaces;
 pub mod rootfs;
-mod runtime_log;
 mod secrets;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use libcontainer::container::builder::ContainerBuilder;
-use libcontainer::syscall::syscall::SyscallType;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{Gid, Uid};
 use pathrs::Root;
 
+use self::config::Config;
 use self::copy_up::CopyError;
-use self::runtime_log::RuntimeLog;
+use self::first_process::FirstProcess;
+use self::mounts::Sources;
 use super::pipe::read_available;
-use super::process::{Confinement, Payload, set_oom_score};
+use super::process::{Confinement, set_oom_score};
 use super::stdio::Inside;
 use super::tree::{HostRoot, SharedTrees};
 use super::user_namespace::{UserNamespace, check_user, foreign_owner};
 use super::{failure, filter, user};
 use crate::plan::{NO_USERS, Plan, PlanMount, Report, file};
-use crate::profile::device::rules;
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
 /// File in the run folder with the path of the container's cgroup, for the shim, which does not read the plan.
 pub const CGROUP_FILE: &str = "cgroup";
-/// Name of libcontainer's folder in the run folder.
-const RUNTIME_ID: &str = "oci";
+/// Socket in the run directory on which the first process waits for the start.
+const START_SOCKET: &str = "start.sock";
 
 /// The pipe on which the container's first process reports why it could not run its command. It closes without a report when the
 /// command runs.
@@ -44,8 +47,8 @@ pub struct Status {
     pub write: OwnedFd,
 }
 
-/// Makes the container that the plan in `dir` describes. Its system call filter is registered at `notifier`. All mounts are in
-/// the shim's namespace and go with it.
+/// Makes the container that the plan in `dir` describes. Its system call filter is registered at `notifier`. No mount is
+/// visible on the host.
 pub fn build(
     dir: &Path,
     run: &Path,
@@ -99,7 +102,6 @@ fn create(
     let secrets = secrets::mount(&plan, run, std::io::stdin().lock()).map_err(failure)?;
     let _network = hold_network(&mut plan, host);
     let root = Root::open(&root_path).map_err(|e| failure(format!("open root: {e}")))?;
-    mounts::check_image(&root).map_err(failure)?;
     let user = user::resolve(&user::InRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
     if let Some(namespace) = &namespace {
         check_user(&user)?;
@@ -107,37 +109,28 @@ fn create(
         namespace.make_files_as_root()?;
     }
     fill_volumes(&plan, &root, namespace.as_ref())?;
-    let late = mounts::mount_all(&plan, &root, run, secrets, namespace.as_ref(), shared);
-    let late = late.map_err(failure)?;
-    plan.workdir = mounts::make_workdir(&root, &plan.workdir).map_err(failure)?;
     give_streams(&plan, &stdio, &user)?;
     check_sysctls(&plan.sysctls).map_err(failure)?;
-    let spec = config::render(&plan, &user, &late, &root_path);
-    let text = serde_json::to_vec(&spec).map_err(|e| failure(format!("configuration: {e}")))?;
-    fs::write(run.join("config.json"), text)
-        .map_err(|e| failure(format!("write configuration: {e}")))?;
-
-    let payload = Payload {
+    let config = Config::new(&plan, &user, run, &root_path).map_err(failure)?;
+    set_oom_score(plan.oom_score_adj)?;
+    let first = FirstProcess {
+        plan: &plan,
+        config: &config,
+        root: &root_path,
+        user: &user,
         confinement: Confinement {
             capabilities: plan.capabilities.clone(),
             filter,
             no_new_privileges: plan.no_new_privileges,
             notifier: filter::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
         },
-        status: status.write.as_raw_fd(),
-        init: plan.init,
         entry: namespace.as_ref().map(|namespace| namespace.entry(&plan, &user)),
-        env: plan.environment(),
-        terminal: plan.terminal.map(|size| (size, plan.on_host(user.uid))),
+        status: status.write.as_raw_fd(),
+        start: UnixListener::bind(START_SOCKET)
+            .map_err(|e| failure(format!("bind {START_SOCKET}: {e}")))?,
     };
-    set_oom_score(plan.oom_score_adj)?;
-    // libcontainer sets the limits, but does not say why it cannot.
-    plan.ulimits.iter().try_for_each(crate::ulimit::permit).map_err(failure)?;
-    let pid = launch(run, stdio, payload)?;
-    // The first process is waiting now, and has opened all devices that it needs.
-    crate::cgroup::restrict_devices(&plan.cgroup, &rules(&plan.devices))
-        .map_err(|e| failure(format!("limit devices: {e}")))?;
-    Ok(pid)
+    fork_first(&first, stdio, Sources { secrets, users: namespace.as_ref(), shared })
+        .map_err(failure)
 }
 
 /// Opens the file of the container's network namespace, which may have been mounted after this process got mounts of its own.
@@ -160,35 +153,23 @@ fn give_streams(plan: &Plan, stdio: &Inside, user: &user::User) -> Result<(), Fa
     Ok(())
 }
 
-fn launch(run: &Path, stdio: Inside, payload: Payload) -> Result<i32, Failure> {
-    let [stdin, stdout, stderr] = stdio;
-    let log = RuntimeLog::listen().map_err(failure)?;
-    let built = ContainerBuilder::new(RUNTIME_ID.to_owned(), SyscallType::Linux)
-        .with_executor(payload)
-        .with_root_path(run)
-        .map_err(|e| failure(chain(&e)))?
-        .with_stdin(stdin)
-        .with_stdout(stdout)
-        .with_stderr(stderr)
-        .as_init(run)
-        .with_systemd(false)
-        .with_detach(true)
-        .build();
-    let container = built.map_err(|error| {
-        let reason = log.first().unwrap_or_else(|| chain(&error));
-        failure(format!("cannot set up the container: {reason}"))
-    })?;
-    let pid = container.pid().ok_or_else(|| failure("the runtime reported no process"))?;
-    Ok(pid.as_raw())
+/// Forks the first process and waits until it can be started. Returns its PID.
+fn fork_first(
+    first: &FirstProcess<'_>,
+    stdio: Inside,
+    sources: Sources<'_>,
+) -> Result<i32, String> {
+    let child = launch::spawn(first.plan, |parent| first.run(stdio, sources, &parent))?;
+    child.channel.wait()?;
+    first.config.run_runtime_hooks(child.pid)?;
+    child.channel.notify()?;
+    child.channel.wait()?;
+    Ok(child.pid.as_raw())
 }
 
-/// Lets the first process go on, which then executes the command.
+/// Lets the first process execute the command.
 pub fn release() -> Result<(), String> {
-    let path = Path::new(RUNTIME_ID).join("notify.sock");
-    let mut stream = std::os::unix::net::UnixStream::connect(path)
-        .map_err(|e| format!("notify the container: {e}"))?;
-    std::io::Write::write_all(&mut stream, b"start container")
-        .map_err(|e| format!("notify the container: {e}"))
+    UnixStream::connect(START_SOCKET).map(drop).map_err(|e| format!("notify the container: {e}"))
 }
 
 /// Gives empty volumes the image's files.
@@ -225,18 +206,4 @@ pub(crate) fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), St
         Some(name) => Err(format!("there is no sysctl {name} on this node")),
         None => Ok(()),
     }
-}
-
-/// The text of an error with its sources, without repetitions.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        let part = cause.to_string();
-        if !text.contains(&part) {
-            text = format!("{text}: {part}");
-        }
-        next = cause.source();
-    }
-    text
 }

@@ -33,7 +33,7 @@ impl Streams {
             let (stdin, input) = pipe()?;
             (stdin, Some(input))
         } else {
-            // libcontainer puts the container's own file in its place.
+            // The first process replaces it with the container's own /dev/null.
             let null = File::open("/dev/null").map_err(|e| format!("open /dev/null: {e}"))?;
             (null.into(), None)
         };

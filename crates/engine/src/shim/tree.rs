@@ -5,13 +5,15 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags, fstatvfs, openat2};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+
+use crate::inode::descriptor_path;
 
 /// Flags that mount(2) clears in a remount if they are not given again. They have the same numbers there.
 const KEPT: StatVfsMountFlags = StatVfsMountFlags::RDONLY
@@ -110,10 +112,8 @@ impl Tree {
     }
 
     fn remount(&self) -> io::Result<()> {
-        let place = format!("/proc/self/fd/{}", self.root.as_raw_fd());
-        let change = |flags| mount(None::<&str>, place.as_str(), None::<&str>, flags, None::<&str>);
         if self.attributes.private {
-            change(MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
+            change(&self.root, MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
         }
         if self.attributes.flags == 0 {
             return Ok(());
@@ -123,9 +123,7 @@ impl Tree {
                           only from Linux 5.12 on";
             return Err(io::Error::new(ErrorKind::Unsupported, reason));
         }
-        let kept = (fstatvfs(&self.root)?.f_flag & KEPT).bits() | self.attributes.flags;
-        let flags = MsFlags::from_bits_truncate(kept);
-        Ok(change(MsFlags::MS_REMOUNT | MsFlags::MS_BIND | flags)?)
+        add_flags(&self.root, self.attributes.flags)
     }
 
     fn has_submounts(&self) -> io::Result<bool> {
@@ -134,6 +132,20 @@ impl Tree {
         let table = fs::read_to_string("/proc/thread-self/mountinfo")?;
         Ok(table.lines().any(|line| line.split(' ').nth(1) == own))
     }
+}
+
+/// Makes an attached mount read-only. Its submounts do not change.
+pub fn set_read_only(mount_root: &impl AsFd) -> io::Result<()> {
+    add_flags(mount_root, libc::MOUNT_ATTR_RDONLY)
+}
+
+fn add_flags(mount_root: &impl AsFd, flags: u64) -> io::Result<()> {
+    let flags = (fstatvfs(mount_root)?.f_flag & KEPT).bits() | flags;
+    change(mount_root, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::from_bits_truncate(flags))
+}
+
+fn change(mount_root: &impl AsFd, flags: MsFlags) -> io::Result<()> {
+    Ok(mount(None::<&str>, &descriptor_path(mount_root), None::<&str>, flags, None::<&str>)?)
 }
 
 fn set(root: &OwnedFd, wanted: Attributes) -> nix::Result<()> {

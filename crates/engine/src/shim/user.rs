@@ -1,16 +1,16 @@
 //! Resolves a user and groups, given as names or numbers, in a container's `/etc/passwd` and
 //! `/etc/group`, by Docker's rules.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::OpenOptionsExt;
 
 use nix::unistd::{Gid, Uid};
 use pathrs::Root;
-use pathrs::flags::OpenFlags;
+use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, openat2};
 
 use super::failure;
 use crate::excerpt::excerpt;
+use crate::inode::Inode;
 use crate::wire::Failure;
 
 /// Most bytes that are read of an account file, because images may have files of any size.
@@ -27,6 +27,11 @@ pub struct User {
 }
 
 impl User {
+    /// Returns the root user without supplementary groups.
+    pub fn root() -> Self {
+        Self { uid: 0, gid: 0, groups: vec![0], home: String::new() }
+    }
+
     /// Gives this process the user and all its groups. Capabilities stay.
     pub fn apply(&self) -> Result<(), Failure> {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
@@ -50,9 +55,8 @@ pub struct InRoot<'a>(pub &'a Root);
 
 impl Accounts for InRoot<'_> {
     fn read(&self, path: &str) -> String {
-        let flags = OpenFlags::O_RDONLY | OpenFlags::O_NONBLOCK | OpenFlags::O_CLOEXEC;
-        let handle = self.0.resolve(path).and_then(|handle| handle.reopen(flags));
-        handle.map(text).unwrap_or_default()
+        let inode = self.0.resolve(path).ok().and_then(|found| Inode::new(found.into()).ok());
+        inode.and_then(|inode| inode.open().ok()).map(text).unwrap_or_default()
     }
 }
 
@@ -61,8 +65,13 @@ pub struct Here;
 
 impl Accounts for Here {
     fn read(&self, path: &str) -> String {
-        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path);
-        file.map(text).unwrap_or_default()
+        // The caller is under the container's device rules, but still has all capabilities. With those, a symlink into /proc
+        // could read the kernel log or, in a shared PID namespace, files of the host.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS).ok();
+        file.filter(|file| fstatfs(file).is_ok_and(|found| found.f_type != PROC_SUPER_MAGIC))
+            .map(|file| text(file.into()))
+            .unwrap_or_default()
     }
 }
 

@@ -200,6 +200,12 @@ pub struct Entry {
     owns_mounts: bool,
 }
 
+impl AsRawFd for Entry {
+    fn as_raw_fd(&self) -> RawFd {
+        self.namespace
+    }
+}
+
 impl Entry {
     /// Enters the namespace, where this process has all rights. Outside it has none any more.
     pub fn enter(&self) -> Result<(), Failure> {

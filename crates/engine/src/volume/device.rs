@@ -43,8 +43,8 @@ const FLAGS: [(&str, MsFlags, bool); 18] = [
 /// The source of a volume with options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Device {
-    /// A folder of this node.
-    Path { path: PathBuf, read_only: bool, recursive: bool },
+    /// A directory of this node, with the `MOUNT_ATTR_*` flags other than read-only.
+    Path { path: PathBuf, read_only: bool, recursive: bool, flags: u64 },
     /// A file system to mount. `data` may contain a password and must not be shown.
     FileSystem { kind: String, device: String, flags: MsFlags, data: Vec<String> },
 }
@@ -72,7 +72,8 @@ impl Device {
             if !path.is_absolute() {
                 return Err(format!("device {device} must be an absolute path of the node"));
             }
-            return Ok(Some(Self::Path { path, read_only: words.contains(&"ro"), recursive }));
+            let (read_only, flags) = (words.contains(&"ro"), bind_flags(&words));
+            return Ok(Some(Self::Path { path, read_only, recursive, flags }));
         }
         let mut flags = MsFlags::MS_NODEV;
         let mut data = Vec::new();
@@ -84,6 +85,17 @@ impl Device {
         }
         Ok(Some(Self::FileSystem { kind: kind.clone(), device: device.clone(), flags, data }))
     }
+}
+
+/// Returns the `MOUNT_ATTR_*` flags of a bind volume. It is `nodev` unless the options say `dev`; only admins can create one.
+fn bind_flags(options: &[&str]) -> u64 {
+    options.iter().fold(libc::MOUNT_ATTR_NODEV, |flags, option| match *option {
+        "dev" => flags & !libc::MOUNT_ATTR_NODEV,
+        "nodev" => flags | libc::MOUNT_ATTR_NODEV,
+        "nosuid" => flags | libc::MOUNT_ATTR_NOSUID,
+        "noexec" => flags | libc::MOUNT_ATTR_NOEXEC,
+        _ => flags,
+    })
 }
 
 /// Mounts a file system on `place`, which no container can replace. Blocks until the server of a network file system answers.
@@ -168,7 +180,12 @@ mod tests {
     fn options_say_what_is_mounted() {
         assert_eq!(of(&[]), Ok(None));
         let bound = of(&[("type", "none"), ("o", "rbind,ro"), ("device", "/srv/x")]);
-        let want = Device::Path { path: "/srv/x".into(), read_only: true, recursive: true };
+        let want = Device::Path {
+            path: "/srv/x".into(),
+            read_only: true,
+            recursive: true,
+            flags: libc::MOUNT_ATTR_NODEV,
+        };
         assert_eq!(bound, Ok(Some(want)));
         let share =
             of(&[("type", "nfs"), ("o", "addr=10.0.0.9,ro,soft,noexec,exec"), ("device", ":/x")]);

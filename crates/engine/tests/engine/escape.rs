@@ -124,7 +124,7 @@ async fn an_image_whose_system_folder_is_a_link_is_refused() {
         fs::create_dir_all(layer.join(host.strip_prefix("/").unwrap())).unwrap();
     });
     let error = node.engine.create_on(sh("true"), rootfs).await.unwrap_err().to_string();
-    assert!(error.ends_with("the image has a link at /dev, where a folder must be"), "{error}");
+    assert!(error.ends_with("/dev in the image must be a directory"), "{error}");
     assert_untouched(&host);
     node.clear().await;
 }
@@ -171,17 +171,20 @@ async fn a_mount_that_cannot_be_made_says_what_is_in_its_way() {
     };
     let (file, folder) = (host.join("ptmx"), host.display());
     let cases = [
-        (vec![bind(&file, "/data")], format!("the file {folder}/ptmx over the folder /data")),
-        (vec![bind(&host, "/etc/group")], format!("the folder {folder} over the file /etc/group")),
+        (vec![bind(&file, "/data")], format!("the file {folder}/ptmx over the directory /data")),
+        (
+            vec![bind(&host, "/etc/group")],
+            format!("the directory {folder} over the file /etc/group"),
+        ),
         (
             vec![bind(&host, "/ro"), tmpfs("/ro/sub")],
-            "a tmpfs on /ro/sub: there is no such place, and none can be made: \
+            "a tmpfs on /ro/sub: cannot create the mount point: \
              read-only file system"
                 .to_owned(),
         ),
         (
             vec![tmpfs("/etc/group/x")],
-            "a tmpfs on /etc/group/x: there is no such place, and none can be made: \
+            "a tmpfs on /etc/group/x: cannot create the mount point: \
              not a directory"
                 .to_owned(),
         ),
@@ -193,7 +196,7 @@ async fn a_mount_that_cannot_be_made_says_what_is_in_its_way() {
     }
     let spec = ContainerSpec { workdir: Some("/etc/group".to_owned()), ..sh("true") };
     let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err().to_string();
-    assert!(error.ends_with("working directory /etc/group is not a folder"), "{error}");
+    assert!(error.ends_with("working directory /etc/group is not a directory"), "{error}");
     let sysctls = [("net.foo.bar".to_owned(), "1".to_owned())].into();
     let spec = ContainerSpec { sysctls, ..sh("true") };
     let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err().to_string();

@@ -1,16 +1,24 @@
-//! Files that are copied into running containers and out of them.
+//! Files that are copied into containers and out of them.
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use swarm_engine::wire::READ_ONLY;
 use swarm_engine::{Container, ContainerSpec, FileAction, FileInfo};
 
-use crate::node::{Node, node, sh};
+use crate::canary::Canary;
+use crate::node::{DEADLINE, Node, node, sh};
+use crate::plain::of_user;
 use crate::session::collect;
+use crate::users::{bind, volume};
 
 impl Node {
     /// What comes of an action with this input: its exit code, output and errors.
-    async fn files(
+    pub async fn files(
         &self,
         container: &Container,
         action: FileAction,
@@ -74,5 +82,138 @@ async fn no_link_leads_a_copy_out_of_the_container() {
     let unpack = FileAction::Unpack { folder: "/data".into(), keep_owners: false };
     assert_ne!(node.files(&container, unpack, &archive).await.0, 0);
     assert_eq!(fs::read_dir(&host).unwrap().count(), 1);
+    node.clear().await;
+}
+
+/// Returns an archive with one file.
+pub fn archive_with(name: &str, content: &[u8]) -> Vec<u8> {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(content.len() as u64);
+    header.set_mode(0o644);
+    header.set_mtime(0);
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_data(&mut header, name, content).unwrap();
+    archive.into_inner().unwrap()
+}
+
+fn unpack_in(directory: &str) -> FileAction {
+    FileAction::Unpack { folder: directory.into(), keep_owners: false }
+}
+
+#[tokio::test]
+async fn a_file_that_is_swapped_with_a_device_is_never_read_as_the_device() {
+    let Some(node) = node().await else { return };
+    let canary = Canary::new(&node);
+    // A bind mount is not nodev, so this tests the helper's own protection.
+    let shared = node.dir().join("shared");
+    fs::create_dir(&shared).unwrap();
+    let (file, device) = (shared.join("file"), shared.join("device"));
+    fs::write(&file, [0; 1024]).unwrap();
+    Canary::create_device(&device);
+    let spec = ContainerSpec { mounts: vec![bind(&shared, "/v")], ..of_user("true") };
+    let container = node.create(spec).await;
+    let done = Arc::new(AtomicBool::new(false));
+    let stop = done.clone();
+    let swapper = std::thread::spawn(move || {
+        let swap = || renameat_with(CWD, &file, CWD, &device, RenameFlags::EXCHANGE);
+        while !stop.load(Ordering::Relaxed) && swap().is_ok() {}
+    });
+    for _ in 0..30 {
+        let pack = FileAction::Pack { path: "/v".into(), name: "v".to_owned() };
+        let (code, archive, errors) = node.files(&container, pack, b"").await;
+        canary.assert_not_in(&archive);
+        assert_eq!((code, errors.as_str()), (0, ""));
+    }
+    assert!(!swapper.is_finished(), "the files could not be swapped");
+    done.store(true, Ordering::Relaxed);
+    swapper.join().unwrap();
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn the_helper_for_a_stopped_container_is_confined_and_leaves_no_cgroup() {
+    let Some(node) = node().await else { return };
+    let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..of_user("true") };
+    let container = node.create(spec).await;
+    let (session, mut input) =
+        node.engine.open_files(&container.id, unpack_in("/v")).await.unwrap();
+    let confined = || {
+        let pids = fs::read_to_string(node.cgroups().first()?.join("cgroup.procs")).ok()?;
+        let process = format!("/proc/{}", pids.lines().next()?);
+        let status = fs::read_to_string(format!("{process}/status")).ok()?;
+        let has = |line| status.contains(line);
+        (has("Seccomp:\t2") && has("CapEff:\t000000000000001b")).then_some(process)
+    };
+    let found = tokio::time::timeout(DEADLINE, async {
+        loop {
+            match confined() {
+                Some(process) => break process,
+                None => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    });
+    let process = found.await.expect("the helper is confined in a cgroup of its own");
+    let mounts = fs::read_to_string(format!("{process}/mountinfo")).unwrap();
+    let options = |target| {
+        let mut lines = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+        lines.find(|fields| fields[4] == target).unwrap()[5]
+    };
+    assert!(options("/").contains("nodev") && options("/v").contains("nodev"), "{mounts}");
+    // Any process in the helper's cgroup is denied the host's devices.
+    let join = |group: &std::path::PathBuf| format!("echo 0 > {}/cgroup.procs; ", group.display());
+    let line = node.cgroups().iter().map(join).collect::<String>() + "true < /dev/kmsg";
+    let probe = std::process::Command::new("/bin/busybox").args(["sh", "-c", &line]).output();
+    let errors = String::from_utf8(probe.unwrap().stderr).unwrap();
+    assert!(errors.contains("/dev/kmsg: Operation not permitted"), "{errors}");
+    input.write(&archive_with("file", b"text")).await;
+    input.close();
+    assert_eq!(collect(session).await.0, 0);
+    assert!(node.cgroups().is_empty());
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn a_read_only_root_is_not_written_through_a_symlink_in_a_volume() {
+    let Some(node) = node().await else { return };
+    let shared = node.dir().join("shared");
+    fs::create_dir(&shared).unwrap();
+    symlink("/data", shared.join("out")).unwrap();
+    let mounts = vec![bind(&shared, "/v")];
+    let spec =
+        ContainerSpec { read_only: true, no_new_privileges: true, mounts, ..of_user("sleep 1000") };
+    let container = node.create(spec).await;
+    let archive = archive_with("file", b"text");
+    for is_running in [false, true] {
+        if is_running {
+            node.engine.start(&container.id).await.unwrap();
+        }
+        let (code, _, errors) = node.files(&container, unpack_in("/v/out/"), &archive).await;
+        assert_eq!(code, READ_ONLY, "{errors}");
+        assert!(errors.contains("container rootfs is marked read-only"), "{errors}");
+        assert_eq!(node.files(&container, unpack_in("/v"), &archive).await.0, 0);
+    }
+    let upper = node.config.root.join("containers").join(&container.id).join("upper");
+    assert!(!upper.join("data/file").exists());
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn hard_links_are_copied_repeatedly_into_the_working_directory_before_the_start() {
+    let Some(node) = node().await else { return };
+    let source = node.dir().join("source");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("a"), "text").unwrap();
+    fs::hard_link(source.join("a"), source.join("b")).unwrap();
+    let (workdir, mounts) = (Some("/work/dir".to_owned()), vec![bind(&source, "/source")]);
+    let container = node.create(ContainerSpec { workdir, mounts, ..of_user("stat -c %h b") }).await;
+    let pack = FileAction::Pack { path: "/source".into(), name: String::new() };
+    let (_, archive, _) = node.files(&container, pack, b"").await;
+    for _ in 0..2 {
+        let (code, _, errors) = node.files(&container, unpack_in("/work/dir"), &archive).await;
+        assert_eq!((code, errors.as_str()), (0, ""));
+    }
+    node.engine.start(&container.id).await.unwrap();
+    node.wait(&container).await;
+    assert_eq!(node.output(&container).await, "2\n");
     node.clear().await;
 }

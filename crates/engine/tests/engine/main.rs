@@ -9,11 +9,14 @@
 )]
 
 mod adoption;
+mod canary;
 mod commit;
 mod confinement;
 mod escape;
 mod files;
+mod isolation;
 mod lifecycle;
+mod mounts;
 mod node;
 mod plain;
 mod power_cut;

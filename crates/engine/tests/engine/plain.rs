@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::node::{DEADLINE, Node, node, sh};
 use crate::session::collect;
 
-fn of_user(line: &str) -> ContainerSpec {
+pub fn of_user(line: &str) -> ContainerSpec {
     ContainerSpec { owner: Owner::User, ..sh(line) }
 }
 

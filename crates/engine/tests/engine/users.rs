@@ -56,7 +56,7 @@ impl Drop for Network {
     }
 }
 
-fn volume(name: &str, target: &str) -> Mount {
+pub fn volume(name: &str, target: &str) -> Mount {
     let (name, labels) = (name.to_owned(), BTreeMap::new());
     let kind = MountKind::Volume {
         name,
@@ -68,7 +68,7 @@ fn volume(name: &str, target: &str) -> Mount {
     Mount { target: target.into(), kind }
 }
 
-fn bind(source: &Path, target: &str) -> Mount {
+pub fn bind(source: &Path, target: &str) -> Mount {
     let (source, propagation) = (source.to_owned(), Propagation::Rprivate);
     let kind = MountKind::Bind { source, read_only: false, propagation, recursive: true };
     Mount { target: target.into(), kind }

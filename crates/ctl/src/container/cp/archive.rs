@@ -102,6 +102,9 @@ pub fn unpack(from: impl Read, target: &Target, keep_owners: bool) -> Result<()>
         if root.join(&path).is_dir() && !root.join(&path).is_symlink() {
             bail!("{} is a folder here, and none in the container", root.join(&path).display());
         }
+        if entry.header().entry_type() == EntryType::Link {
+            prepare_hard_link(target, &path, &entry.link_name()?.unwrap_or_default())?;
+        }
         if !entry.unpack_in(root)? {
             bail!("the archive has {}, which leads out of the copy", path.display());
         }
@@ -111,6 +114,22 @@ pub fn unpack(from: impl Read, target: &Target, keep_owners: bool) -> Result<()>
         folder.unpack_in(root)?;
     }
     Ok(())
+}
+
+/// Checks that a hard link refers to a file of the copy, and deletes the file that the link replaces.
+fn prepare_hard_link(target: &Target, path: &Path, source: &Path) -> Result<()> {
+    if !source.starts_with(&target.name) {
+        bail!("the archive has a hard link to {}, which is outside the copy", source.display());
+    }
+    let root = Path::new(&target.folder);
+    // This rejects `..` and symlinks in the parents of the source.
+    make_folders(root, source.parent().unwrap_or(Path::new("")))?;
+    match fs::remove_file(root.join(path)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error).with_context(|| format!("cannot replace {}", path.display()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Makes the folders of a path below `root` that are not there. Fails if something else is in the place of one.
@@ -160,6 +179,27 @@ mod tests {
         pack(&dir.path().join("a"), "", &mut archive).unwrap();
         unpack(&archive[..], &target(&dir.path().join("new/b"), ""), false).unwrap();
         assert_eq!(fs::read_to_string(dir.path().join("new/b/b/file")).unwrap(), "text");
+    }
+
+    #[test]
+    fn hard_links_replace_existing_files_and_stay_within_the_copy() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("private"), "secret").unwrap();
+        fs::create_dir(dir.path().join("copy")).unwrap();
+        fs::write(dir.path().join("copy/file"), "text").unwrap();
+        let link_to = |source: &str| {
+            let mut archive = Builder::new(Vec::new());
+            let mut header = tar::Header::new_gnu();
+            header.set_entry_type(EntryType::Link);
+            header.set_size(0);
+            archive.append_link(&mut header, "copy/link", source).unwrap();
+            unpack(&archive.into_inner().unwrap()[..], &target(dir.path(), "copy"), false)
+        };
+        link_to("copy/file").unwrap();
+        link_to("copy/file").unwrap();
+        link_to("private").unwrap_err();
+        link_to("copy/../private").unwrap_err();
+        assert_eq!(fs::read_to_string(dir.path().join("copy/link")).unwrap(), "text");
     }
 
     #[test]

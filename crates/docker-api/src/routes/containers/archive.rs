@@ -1,7 +1,6 @@
 //! Files of containers as archives (tar), whether they run or not; and what they have changed of their images.
 
 use std::io;
-use std::path::Path as FilePath;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Request, State};
@@ -13,7 +12,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use swarm_api::time::from_nanos;
 use swarm_docker_json::time::rfc3339;
-use swarm_engine::plan::PlanMount;
+use swarm_engine::wire::{NO_FILE, READ_ONLY};
 use swarm_engine::{FileAction, FileInfo, LogStream, Session, SessionEvent};
 
 use super::find;
@@ -23,8 +22,6 @@ use crate::query::Query;
 
 /// Tells clients what is at the path.
 const STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
-/// Exit code of the engine's program if there is no such file.
-const NO_FILE: i32 = swarm_engine::wire::NO_FILE;
 /// Bits of Go's file modes, by those of stat(2): folders, links, devices, pipes, sockets, and so on.
 const GO_MODES: [(u32, u32); 6] = [
     (0o040_000, 1 << 31),
@@ -57,6 +54,9 @@ async fn finish(mut session: Session, container: &str, path: &str) -> Result<Vec
         NO_FILE => {
             let text = format!("Could not find the file {path} in container {container}");
             Err(Error::not_found(text))
+        }
+        READ_ONLY => {
+            Err(Error::new(StatusCode::FORBIDDEN, String::from_utf8_lossy(&errors).trim_end()))
         }
         _ => Err(Error::invalid(String::from_utf8_lossy(&errors).trim_end())),
     }
@@ -168,16 +168,6 @@ pub async fn write(
         return Err(Error::invalid("extraction point is not a directory"));
     }
     let container = find(&api, &id)?;
-    let in_volume = |mount: &PlanMount| match mount {
-        PlanMount::Bind { target, read_only, .. } => {
-            !read_only && FilePath::new(path).starts_with(target)
-        }
-        PlanMount::Tmpfs { target, .. } => FilePath::new(path).starts_with(target),
-    };
-    if container.spec().read_only && !container.plan().mounts.iter().any(in_volume) {
-        let text = "container rootfs is marked read-only";
-        return Err(Error::new(StatusCode::FORBIDDEN, text));
-    }
     let action = FileAction::Unpack { folder: path.into(), keep_owners: true };
     let (session, mut input) = api.engine().open_files(&container.id, action).await?;
     let mut body = request.into_body().into_data_stream();

@@ -114,8 +114,11 @@ fn adopt_mode(plan: &Plan, upper: &Path) {
     }
 }
 
+/// Mounts the writable directory of an image without layers, `nodev` like the overlay.
 fn bind(source: &Path, target: &Path) -> Result<(), String> {
-    sys_mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+    let flags = libc::MOUNT_ATTR_NODEV;
+    Tree::open(source, false, Attributes { flags, private: true, user_namespace: None })
+        .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
         .map_err(|e| format!("bind {}: {e}", source.display()))
 }
 

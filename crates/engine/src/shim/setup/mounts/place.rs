@@ -1,85 +1,112 @@
-//! Finds out where in a container a mount ends up, and whether it is allowed there.
-//!
-//! libcontainer makes `/dev`, `/proc` and `/sys` for each container. It fills `/dev` by path while it still has the host's
-//! root, so a link there, or a volume that others can change, would lead it onto the host. A false `/proc` would make it
-//! believe that it has confined a process.
+//! Resolves paths beneath a container's root, and decides which targets a mount may have.
 
-use std::ffi::OsStr;
 use std::fs;
-use std::os::fd::{AsFd, AsRawFd};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use nix::sys::stat::{SFlag, fstat};
+use pathrs::Root;
 use pathrs::error::{Error, ErrorKind};
-use pathrs::{Handle, Root};
+use pathrs::flags::OpenFlags;
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
+use rustix::io::Errno;
 
-/// Folders that libcontainer makes.
+use super::dev;
+use crate::inode::descriptor_path;
+
+/// Mount points that every container has.
 const SYSTEM: &[&str] = &["/dev", "/proc", "/sys"];
-/// Entries that libcontainer makes in `/dev`.
-const DEVICES: &[&str] = &[
-    "console", "core", "fd", "full", "kcore", "null", "ptmx", "random", "stderr", "stdin",
-    "stdout", "tty", "urandom", "zero",
-];
-/// Files in `/proc` that may be replaced, because they only give information. Some hosts mount versions with the container's
-/// limits.
+/// The informational files in `/proc` that a mount may replace, as lxcfs does.
 const INFORMING: &[&str] = &[
     "/proc/cpuinfo",
     "/proc/diskstats",
     "/proc/loadavg",
     "/proc/meminfo",
-    "/proc/net/dev",
     "/proc/slabinfo",
     "/proc/stat",
     "/proc/swaps",
     "/proc/uptime",
 ];
 
-/// Most links in a row that are followed, as in the kernel.
+/// Maximum number of symlinks in a path, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// Whether a path without links is a folder that libcontainer makes, or lies beneath one.
-pub fn is_system(path: &Path) -> bool {
-    SYSTEM.iter().any(|system| path.starts_with(system))
-}
-
-/// Whether only libcontainer can make a mount there. An error if the mount is not allowed.
-pub fn is_late(path: &Path) -> Result<bool, String> {
-    let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
-    let device = path.parent() == Some(Path::new("/dev")) && DEVICES.contains(&name);
-    let informs = INFORMING.iter().any(|file| path == Path::new(file));
+/// Rejects a mount target that would replace the root, `/dev`, a default device, or a part of `/proc` that the shim or the
+/// confinement relies on. `path` must contain no symlinks.
+pub fn check_target(path: &Path) -> Result<(), String> {
     if path == Path::new("/") {
-        return Err("it would hide the whole image".to_owned());
+        return Err("the target resolves to the root directory".to_owned());
     }
-    if path == Path::new("/dev") || device || (path.starts_with("/proc") && !informs) {
-        return Err(format!("{} is made for each container", path.display()));
-    }
-    Ok(is_system(path))
-}
-
-/// Refuses an image that has something else where libcontainer needs a folder.
-pub fn check_image(root: &Root) -> Result<(), String> {
-    for path in SYSTEM {
-        let Ok(found) = root.resolve_nofollow(path) else { continue };
-        let meta = fstat(&found).map_err(|e| format!("examine {path} of the image: {e}"))?;
-        let kind = match SFlag::from_bits_truncate(meta.st_mode & SFlag::S_IFMT.bits()) {
-            SFlag::S_IFDIR => continue,
-            SFlag::S_IFLNK => "link",
-            _ => "file",
-        };
-        return Err(format!("the image has a {kind} at {path}, where a folder must be"));
+    let in_proc = path.starts_with("/proc") && !is_informational(path);
+    if in_proc || path == Path::new("/dev") || dev::is_reserved(path) {
+        return Err(format!("the target resolves to {}, which is reserved", path.display()));
     }
     Ok(())
 }
 
-/// Resolves the links in a path within the container. Links to missing targets are followed too: many images have one at
-/// `/etc/resolv.conf`. Missing parts at the end stay as written.
+fn is_informational(path: &Path) -> bool {
+    // /proc/net is a symlink into the directory of the calling process.
+    let network = format!("/proc/{}/net/dev", std::process::id());
+    INFORMING.iter().chain([&network.as_str()]).any(|file| path == Path::new(file))
+}
+
+/// Rejects an image in which `/dev`, `/proc` or `/sys` is not a directory.
+pub fn check_image(root: &Root) -> Result<(), String> {
+    let is_invalid = |path: &&&str| root.resolve_nofollow(path).is_ok_and(|it| !is_directory(&it));
+    match SYSTEM.iter().find(is_invalid) {
+        Some(path) => Err(format!("{path} in the image must be a directory")),
+        None => Ok(()),
+    }
+}
+
+pub fn is_directory(file: &impl AsFd) -> bool {
+    fstat(file).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::Directory)
+}
+
+/// Opens `path` with `O_PATH`. Returns `None` if it is missing or contains a symlink.
+pub fn exact(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
+    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
+    match openat2(root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve) {
+        Ok(found) => Ok(Some(found)),
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Like [`exact`], but creates a missing directory.
+pub fn exact_directory(root: &Root, path: &Path) -> io::Result<OwnedFd> {
+    if let Some(found) = exact(root, path)? {
+        return Ok(found);
+    }
+    create(root, path, true).map_err(io::Error::other)?;
+    exact(root, path)?.ok_or_else(|| io::Error::other("the path contains a symlink"))
+}
+
+/// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for it.
+pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, String> {
+    let mode = fs::Permissions::from_mode(0o755);
+    let flags =
+        OpenFlags::O_CREAT | OpenFlags::O_EXCL | OpenFlags::O_NOFOLLOW | OpenFlags::O_CLOEXEC;
+    let created = if is_directory {
+        root.mkdir_all(path, &mode)
+    } else {
+        root.mkdir_all(path.parent().unwrap_or(Path::new("/")), &mode)
+            .and_then(|_| root.create_file(path, flags, &fs::Permissions::from_mode(0o644)))
+            .and_then(|_| root.resolve(path))
+    };
+    created.map(OwnedFd::from).map_err(|error| reason(&error))
+}
+
+/// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
+/// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
 pub fn landing(root: &Root, path: &Path) -> Result<PathBuf, String> {
     let mut path = clean(path);
     for _ in 0..MAX_LINKS {
         let (known, missing) = split(root, &path)?;
         let mut names = missing.components();
-        let link = names.next().and_then(|name| root.readlink(known.join(name)).ok());
-        match link {
+        let next = names.next().filter(|_| !known.starts_with("/proc"));
+        match next.and_then(|name| root.readlink(known.join(name)).ok()) {
             Some(link) => path = clean(&known.join(link).join(names.as_path())),
             None => return Ok(known.components().chain(missing.components()).collect()),
         }
@@ -98,12 +125,11 @@ fn split(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), String> {
     Err(format!("{} leads nowhere", path.display()))
 }
 
-/// The path within the container of an open file.
-pub fn of(root: &Root, found: &Handle) -> Result<PathBuf, String> {
-    let name = |fd: i32| fs::read_link(format!("/proc/self/fd/{fd}"));
-    let (top, path) = name(root.as_fd().as_raw_fd())
-        .and_then(|top| Ok((top, name(found.as_fd().as_raw_fd())?)))
-        .map_err(|e| format!("find a place in the image: {e}"))?;
+/// Returns the path of an open file within the container.
+pub fn of(root: &Root, found: &impl AsFd) -> Result<PathBuf, String> {
+    let (top, path) = fs::read_link(descriptor_path(root))
+        .and_then(|top| Ok((top, fs::read_link(descriptor_path(found))?)))
+        .map_err(|e| format!("resolve a path in the container: {e}"))?;
     let inner = path
         .strip_prefix(&top)
         .map_err(|_| format!("{} is outside of the image", path.display()))?;
@@ -111,7 +137,7 @@ pub fn of(root: &Root, found: &Handle) -> Result<PathBuf, String> {
 }
 
 /// Removes `.` and `..` from a path without looking at the file system.
-fn clean(path: &Path) -> PathBuf {
+pub fn clean(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for component in path.components() {
         match component {
@@ -124,7 +150,7 @@ fn clean(path: &Path) -> PathBuf {
 }
 
 /// The kernel's reason alone, without the path.
-pub fn reason(error: &Error) -> String {
+fn reason(error: &Error) -> String {
     match error.kind() {
         ErrorKind::OsError(Some(number)) => {
             nix::errno::Errno::from_raw(number).desc().to_lowercase()
@@ -140,16 +166,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_folders_are_kept_and_places_within_come_late() {
-        let late = |path: &str| is_late(Path::new(path));
-        assert_eq!(late("/data"), Ok(false));
-        assert_eq!(late("/device"), Ok(false));
-        assert_eq!(late("/dev/shm"), Ok(true));
-        assert_eq!(late("/dev/net/null"), Ok(true));
-        assert_eq!(late("/sys"), Ok(true));
-        assert_eq!(late("/proc/cpuinfo"), Ok(true));
-        for refused in ["/", "/dev", "/dev/null", "/proc", "/proc/sys", "/proc/self/attr"] {
-            assert!(late(refused).is_err(), "{refused}");
+    fn reserved_targets_are_rejected() {
+        let check = |path: &str| check_target(Path::new(path));
+        for allowed in ["/data", "/device", "/dev/shm", "/dev/net/null", "/sys", "/proc/cpuinfo"] {
+            assert_eq!(check(allowed), Ok(()));
+        }
+        for rejected in ["/", "/dev", "/dev/null", "/proc", "/proc/sys", "/proc/1/attr"] {
+            assert!(check(rejected).is_err(), "{rejected}");
         }
     }
 
@@ -177,7 +200,7 @@ mod tests {
         let root = Root::open(dir.path()).unwrap();
         assert_eq!(check_image(&root), Ok(()));
         symlink("/tmp", dir.path().join("dev")).unwrap();
-        let refusal = "the image has a link at /dev, where a folder must be";
+        let refusal = "/dev in the image must be a directory";
         assert_eq!(check_image(&root), Err(refusal.to_owned()));
     }
 }

@@ -1,0 +1,161 @@
+//! Race-free access to files that a container controls.
+//!
+//! A container can replace a file between two lookups of its path, for example with a device node. An [`Inode`] is looked up
+//! once, with `O_PATH`, which does not open the file. Its type and its content then always belong to the same file.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use rustix::fs::{CWD, Dir, Mode, OFlags, openat, readlinkat};
+
+const LOOKUP: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+/// `NONBLOCK` keeps a lease on the file from blocking the reader.
+const READ: OFlags =
+    OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
+
+/// An `O_PATH` file descriptor and the metadata of its file.
+pub struct Inode {
+    descriptor: File,
+    metadata: Metadata,
+}
+
+impl Inode {
+    /// Wraps an `O_PATH` file descriptor.
+    pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
+        let descriptor = File::from(descriptor);
+        Ok(Self { metadata: descriptor.metadata()?, descriptor })
+    }
+
+    /// Looks up `path` without following a symlink in its last component, like lstat(2).
+    pub fn lookup(path: &Path) -> io::Result<Self> {
+        Self::new(openat(CWD, path, LOOKUP | OFlags::NOFOLLOW, Mode::empty())?)
+    }
+
+    /// Looks up `path` and follows symlinks, like stat(2).
+    pub fn follow(path: &Path) -> io::Result<Self> {
+        Self::new(openat(CWD, path, LOOKUP, Mode::empty())?)
+    }
+
+    /// Returns the metadata at the time of the lookup.
+    pub fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    /// Opens a regular file or a directory for reading. Returns an error for all other file types.
+    pub fn open(&self) -> io::Result<File> {
+        if self.metadata.is_dir() {
+            return Ok(openat(self, ".", READ | OFlags::DIRECTORY, Mode::empty())?.into());
+        }
+        if !self.metadata.is_file() {
+            return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
+        }
+        match openat(CWD, descriptor_path(self), READ, Mode::empty()) {
+            Ok(file) => Ok(file.into()),
+            // The file itself exists, so callers must not treat this as a deleted file.
+            Err(rustix::io::Errno::NOENT) => Err(io::Error::other("/proc is not mounted")),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the target of a symlink.
+    pub fn link_target(&self) -> io::Result<PathBuf> {
+        let target = readlinkat(self, "", Vec::new())?;
+        Ok(OsString::from_vec(target.into_bytes()).into())
+    }
+
+    /// Calls `visit` for this file and, depth first, for the entries of every directory for which it returns true. `name` is the
+    /// path that `visit` gets for this file. Symlinks are not followed, and entries deleted during the walk are skipped.
+    pub fn walk(
+        self,
+        name: PathBuf,
+        mut visit: impl FnMut(&Self, &Path) -> io::Result<bool>,
+    ) -> io::Result<()> {
+        let mut pending = Vec::new();
+        let mut enter = |inode: Self, name: PathBuf, pending: &mut Vec<_>| -> io::Result<()> {
+            if visit(&inode, &name)? && inode.metadata.is_dir() {
+                let entries = inode.entries()?;
+                let parent = Rc::new((inode, name));
+                pending.extend(entries.into_iter().rev().map(|entry| (parent.clone(), entry)));
+            }
+            Ok(())
+        };
+        enter(self, name, &mut pending)?;
+        while let Some((parent, entry)) = pending.pop() {
+            match openat(&parent.0, &entry, LOOKUP | OFlags::NOFOLLOW, Mode::empty()) {
+                Err(rustix::io::Errno::NOENT) => {}
+                found => enter(Self::new(found?)?, parent.1.join(entry), &mut pending)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the sorted entry names of a directory. A deleted directory has none.
+    fn entries(&self) -> io::Result<Vec<OsString>> {
+        let directory = match self.open() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            opened => Dir::new(opened?)?,
+        };
+        let mut names = Vec::new();
+        for entry in directory {
+            names.push(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned());
+        }
+        names.retain(|name| name != "." && name != "..");
+        names.sort();
+        Ok(names)
+    }
+}
+
+impl AsFd for Inode {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}
+
+/// Returns the path in `/proc` that refers to an open file, for system calls that accept no file descriptor.
+pub fn descriptor_path(file: &impl AsFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_device_is_not_opened() {
+        let error = Inode::lookup(Path::new("/dev/zero")).unwrap().open().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidInput);
+    }
+
+    #[test]
+    fn a_file_replaced_after_the_lookup_is_still_the_one_that_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, "original").unwrap();
+        let inode = Inode::lookup(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        fs::write(&path, "replacement").unwrap();
+        assert_eq!(io::read_to_string(inode.open().unwrap()).unwrap(), "original");
+    }
+
+    #[test]
+    fn a_walk_does_not_follow_symlinks() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("a/b")).unwrap();
+        symlink("/", dir.path().join("root")).unwrap();
+        let mut visited = Vec::new();
+        let visit = |_: &Inode, name: &Path| {
+            visited.push(name.display().to_string());
+            Ok(true)
+        };
+        Inode::lookup(dir.path()).unwrap().walk("top".into(), visit).unwrap();
+        assert_eq!(visited, ["top", "top/a", "top/a/b", "top/root"]);
+    }
+}

@@ -1,0 +1,160 @@
+//! Writes the tar archive of `cp`, with the entry names that Docker clients expect.
+
+use std::collections::HashMap;
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statfs::{PROC_SUPER_MAGIC, SYSFS_MAGIC, fstatfs};
+use tar::{Builder, EntryType, Header};
+
+use crate::inode::Inode;
+
+/// Size in bytes of the name and link name fields of a tar header.
+const FIELD_SIZE: usize = 100;
+/// Name of the GNU entries that hold longer names.
+const LONG_NAME_ENTRY: &[u8] = b"././@LongLink";
+
+/// Archives `path` under `name`. If `name` is empty, only the content of the directory is archived, and `path` may be a symlink
+/// to it. Sockets, FIFOs and devices are skipped.
+pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
+    let start = if name.is_empty() { Inode::follow(path)? } else { Inode::lookup(path)? };
+    let kind = start.metadata().file_type();
+    if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
+        return Err(io::Error::other("a pipe, socket or device cannot be copied"));
+    }
+    let mut packer = Packer { archive: Builder::new(output), hard_links: HashMap::new() };
+    start.walk(name.into(), |inode, name| {
+        if !name.as_os_str().is_empty() {
+            packer.add(inode, name)?;
+        }
+        Ok(inode.metadata().is_dir() && !is_kernel_state(inode))
+    })?;
+    packer.archive.into_inner()?.flush()
+}
+
+/// Returns whether a directory is on procfs or sysfs, whose files are not all readable and do not belong to the container.
+fn is_kernel_state(directory: &Inode) -> bool {
+    let kinds = [PROC_SUPER_MAGIC, SYSFS_MAGIC];
+    fstatfs(directory).is_ok_and(|found| kinds.contains(&found.filesystem_type()))
+}
+
+struct Packer<W: Write> {
+    archive: Builder<W>,
+    /// The first entry name of each file with several links, by device and inode number.
+    hard_links: HashMap<(u64, u64), PathBuf>,
+}
+
+impl<W: Write> Packer<W> {
+    fn add(&mut self, inode: &Inode, name: &Path) -> io::Result<()> {
+        let found = inode.metadata();
+        let mut header = Header::new_gnu();
+        header.set_metadata(found);
+        header.set_size(0);
+        if found.is_dir() {
+            // Joining an empty component adds the trailing slash.
+            self.append(header, &name.join(""), None, io::empty())
+        } else if found.is_symlink() {
+            self.append(header, name, Some(&inode.link_target()?), io::empty())
+        } else if !found.is_file() {
+            Ok(())
+        } else if let Some(first) = self.earlier_name(inode, name) {
+            header.set_entry_type(EntryType::Link);
+            self.append(header, name, Some(&first), io::empty())
+        } else {
+            header.set_size(found.len());
+            // The file may change its length while it is read, but the entry must match its header.
+            let data = inode.open()?.take(found.len()).chain(io::repeat(0)).take(found.len());
+            self.append(header, name, None, data)
+        }
+    }
+
+    /// Returns the name under which the file is already in the archive, or records `name` as its first name.
+    fn earlier_name(&mut self, inode: &Inode, name: &Path) -> Option<PathBuf> {
+        let found = inode.metadata();
+        if found.nlink() < 2 {
+            return None;
+        }
+        let first =
+            self.hard_links.entry((found.dev(), found.ino())).or_insert_with(|| name.into());
+        (first != name).then(|| first.clone())
+    }
+
+    /// Appends an entry with exactly these names. The tar crate would strip a leading `./` and reject a leading `/`, but clients
+    /// replace these prefixes with the destination name.
+    fn append(
+        &mut self,
+        mut header: Header,
+        name: &Path,
+        link: Option<&Path>,
+        data: impl Read,
+    ) -> io::Result<()> {
+        header.as_old_mut().name = self.name_field(name, EntryType::GNULongName)?;
+        if let Some(link) = link {
+            header.as_old_mut().linkname = self.name_field(link, EntryType::GNULongLink)?;
+        }
+        header.set_cksum();
+        self.archive.append(&header, data)
+    }
+
+    /// Returns the header field for a name. A name that does not fit is first appended as an entry of type `long_type`.
+    fn name_field(&mut self, name: &Path, long_type: EntryType) -> io::Result<[u8; FIELD_SIZE]> {
+        let name = name.as_os_str().as_bytes();
+        if name.len() > FIELD_SIZE {
+            let mut header = Header::new_gnu();
+            header.as_old_mut().name = field(LONG_NAME_ENTRY);
+            header.set_entry_type(long_type);
+            header.set_size(name.len() as u64 + 1);
+            header.set_cksum();
+            self.archive.append(&header, name.chain(&[0][..]))?;
+        }
+        Ok(field(name))
+    }
+}
+
+/// Truncates or pads a name to the size of a header field.
+fn field(name: &[u8]) -> [u8; FIELD_SIZE] {
+    std::array::from_fn(|index| name.get(index).copied().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    /// Returns the entries as `name` or `name -> link`.
+    fn entries(path: &Path, name: &str) -> Vec<String> {
+        let mut archive = Vec::new();
+        pack(path, name, &mut archive).unwrap();
+        let line = |entry: io::Result<tar::Entry<'_, &[u8]>>| {
+            let entry = entry.unwrap();
+            let names = [Some(entry.path_bytes()), entry.link_name_bytes()];
+            let names: Vec<_> =
+                names.iter().flatten().map(|n| String::from_utf8_lossy(n)).collect();
+            names.join(" -> ")
+        };
+        tar::Archive::new(&archive[..]).entries().unwrap().map(line).collect()
+    }
+
+    #[test]
+    fn entries_keep_their_prefix_and_hard_links_are_stored_once() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("a")).unwrap();
+        fs::write(dir.path().join("a/f"), "text").unwrap();
+        fs::hard_link(dir.path().join("a/f"), dir.path().join("g")).unwrap();
+        assert_eq!(entries(dir.path(), "/"), ["/", "/a/", "/a/f", "/g -> /a/f"]);
+        assert_eq!(entries(dir.path(), "."), ["./", "./a/", "./a/f", "./g -> ./a/f"]);
+        assert_eq!(entries(dir.path(), ""), ["a/", "a/f", "g -> a/f"]);
+    }
+
+    #[test]
+    fn long_names_and_link_targets_are_preserved() {
+        let dir = tempfile::tempdir().unwrap();
+        let long = "x".repeat(150);
+        symlink(format!("../{long}"), dir.path().join(&long)).unwrap();
+        assert_eq!(entries(dir.path(), "."), ["./".to_owned(), format!("./{long} -> ../{long}")]);
+    }
+}

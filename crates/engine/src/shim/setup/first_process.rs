@@ -1,0 +1,149 @@
+//! The first process of a container, from the fork to the execution of its command.
+//!
+//! The process builds the container's filesystem, enters it, and waits for the start. It writes failures to the status pipe.
+
+use std::fs::File;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout};
+
+use super::config::Config;
+use super::launch::{Channel, close_descriptors_except};
+use super::mounts::{Filesystem, Sources, dev};
+use super::namespaces;
+use crate::plan::{Plan, StandardStreams};
+use crate::shim::process::{self, Confinement, init};
+use crate::shim::status::{NOT_FOUND, fail};
+use crate::shim::stdio::Inside;
+use crate::shim::user::User;
+use crate::shim::user_namespace::Entry;
+use crate::shim::{capabilities, failure, terminal};
+use crate::wire::Failure;
+use crate::{apparmor, profile};
+
+/// The inputs of the first process.
+pub struct FirstProcess<'a> {
+    pub plan: &'a Plan,
+    pub config: &'a Config,
+    /// Mount point of the root filesystem.
+    pub root: &'a Path,
+    pub user: &'a User,
+    pub confinement: Confinement,
+    /// The user namespace, if the container has one.
+    pub entry: Option<Entry>,
+    /// The pipe for failures. Executing the command closes it.
+    pub status: RawFd,
+    /// The shim connects to this socket to start the container.
+    pub start: UnixListener,
+}
+
+impl FirstProcess<'_> {
+    /// Notifies `parent` once the mounts exist and waits for its hooks, then notifies it again once the container can be started.
+    /// Returns an exit code only if the parent has failed, which reports its own error.
+    pub fn run(&self, stdio: Inside, sources: Sources<'_>, parent: &Channel) -> i32 {
+        let filesystem = self.or_fail(self.mount(stdio, sources).map_err(failure));
+        if parent.notify().and_then(|()| parent.wait()).is_err() {
+            return 1;
+        }
+        let env = process::environment(self.plan, &[], self.user);
+        self.or_fail(self.enter(filesystem, parent));
+        self.or_fail(self.command(&env));
+        if parent.notify().is_err() || self.start.accept().is_err() {
+            return 1;
+        }
+        fail(self.status, &self.execute(&env))
+    }
+
+    fn or_fail<T>(&self, result: Result<T, Failure>) -> T {
+        result.unwrap_or_else(|problem| fail(self.status, &problem))
+    }
+
+    /// Enters the namespaces and creates the mounts.
+    fn mount(&self, stdio: Inside, sources: Sources<'_>) -> Result<Filesystem<'_>, String> {
+        let [stdin, stdout, stderr] = stdio;
+        nix::unistd::setsid()
+            .and_then(|_| dup2_stdin(stdin))
+            .and_then(|()| dup2_stdout(stdout))
+            .and_then(|()| dup2_stderr(stderr))
+            .map_err(|e| format!("set up the standard streams: {e}"))?;
+        namespaces::enter(self.plan)?;
+        namespaces::set_hostname(self.plan)?;
+        let filesystem = Filesystem::new(self.plan, self.root)?;
+        filesystem.write_sysctls()?;
+        filesystem.mount_all(sources)?;
+        Ok(filesystem)
+    }
+
+    /// Enters the filesystem and applies the process settings. Afterwards the host's files are unreachable.
+    fn enter(&self, filesystem: Filesystem<'_>, parent: &Channel) -> Result<(), Failure> {
+        let held = capabilities::mask(&profile::all_held());
+        let workdir = filesystem.create_workdir().map_err(failure)?;
+        if self.plan.no_new_privileges {
+            nix::sys::prctl::set_no_new_privs()
+                .map_err(|e| failure(format!("set no_new_privs: {e}")))?;
+        }
+        self.config.run_create_hooks().and_then(|()| filesystem.enter()).map_err(failure)?;
+        if let Some(profile) = &self.plan.apparmor {
+            apparmor::apply_at_exec(profile).map_err(failure)?;
+        }
+        let mut kept = vec![self.status, self.start.as_raw_fd(), parent.as_raw_fd()];
+        kept.extend(self.confinement.notifier);
+        kept.extend(self.entry.as_ref().map(AsRawFd::as_raw_fd));
+        close_descriptors_except(&kept);
+        process::change_directory(&workdir).map_err(|problem| failure(problem.message))?;
+        self.open_streams()?;
+        self.plan.ulimits.iter().try_for_each(process::set_limit)?;
+        // With a user namespace, the user changes after that has been entered.
+        if self.entry.is_some() { User::root().apply() } else { self.user.apply() }?;
+        // Changing the user clears the effective capabilities, which the confinement still needs.
+        capabilities::set(held).map_err(|()| failure("restore the effective capabilities"))
+    }
+
+    /// Replaces the standard streams that must be files of the container.
+    fn open_streams(&self) -> Result<(), Failure> {
+        if let Some(size) = self.plan.terminal {
+            terminal::begin(size, self.plan.on_host(self.user.uid))?;
+            dev::bind_console().map_err(|e| failure(format!("mount /dev/console: {e}")))?;
+        } else if StandardStreams::of(self.plan) == StandardStreams::Output {
+            File::open("/dev/null")
+                .and_then(|null| Ok(dup2_stdin(null)?))
+                .map_err(|e| failure(format!("open /dev/null: {e}")))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the path of the command.
+    fn command(&self, env: &[String]) -> Result<PathBuf, Failure> {
+        let missing = || Failure { message: "no command specified".to_owned(), code: NOT_FOUND };
+        process::find(self.plan.args.first().ok_or_else(missing)?, process::search_path(env))
+    }
+
+    /// Confines this process and returns the path of the command.
+    fn confine(&self, env: &[String]) -> Result<PathBuf, Failure> {
+        self.config.run_start_hooks(env).map_err(failure)?;
+        let Some(entry) = &self.entry else {
+            let path = self.command(env)?;
+            return self.confinement.apply(|| Ok(())).map(|()| path);
+        };
+        entry.enter()?;
+        self.confinement.apply(|| entry.become_user())?;
+        // Only a process with the container's user can check which commands it may execute.
+        self.command(env)
+    }
+
+    /// Executes the command. Returns only if that fails.
+    fn execute(&self, env: &[String]) -> Failure {
+        process::set_environment(env);
+        let path = self.or_fail(self.confine(env));
+        if self.plan.init {
+            init::fork_command(self.status);
+        }
+        if self.plan.terminal.is_some() {
+            // Without a controlling terminal the command still runs, but Ctrl-C has no effect.
+            let _ = terminal::control();
+        }
+        process::execute(&path, &self.plan.args)
+    }
+}

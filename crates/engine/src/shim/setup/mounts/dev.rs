@@ -1,0 +1,130 @@
+//! Creates a container's `/dev`: a tmpfs with device nodes and symlinks, and the mounts for terminals, shared memory and message
+//! queues. This happens before any requested mount exists, so nothing in `/dev` comes from the image or from a volume.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use nix::mount::MsFlags;
+use pathrs::Root;
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, chmodat, chownat, makedev, mknodat};
+use rustix::io::Errno;
+use rustix::mount::{OpenTreeFlags, open_tree};
+
+use super::place;
+use super::system::{DATA_ONLY, bind_at, bind_on, mount_at};
+use crate::plan::{Devices, Plan};
+use crate::profile::device::{self, Facts};
+use crate::shim::tree::{Attributes, Tree};
+use crate::spec::{Device, Sharing};
+
+/// The character devices of every container, with their major and minor numbers.
+const DEFAULT_DEVICES: [(&str, u32, u32); 6] = [
+    ("/dev/null", 1, 3),
+    ("/dev/zero", 1, 5),
+    ("/dev/full", 1, 7),
+    ("/dev/random", 1, 8),
+    ("/dev/urandom", 1, 9),
+    ("/dev/tty", 5, 0),
+];
+/// The symlinks in `/dev`, with their targets.
+const SYMLINKS: [(&str, &str); 6] = [
+    ("fd", "/proc/self/fd"),
+    ("stdin", "/proc/self/fd/0"),
+    ("stdout", "/proc/self/fd/1"),
+    ("stderr", "/proc/self/fd/2"),
+    ("core", "/proc/kcore"),
+    ("ptmx", "pts/ptmx"),
+];
+const CONSOLE: &str = "/dev/console";
+/// ID of the group `tty`, which owns terminals in all distributions.
+const TTY_GROUP: u32 = 5;
+
+/// Returns whether `path`, which contains no symlinks, is a file in `/dev` that a mount must not replace.
+pub fn is_reserved(path: &Path) -> bool {
+    let devices = DEFAULT_DEVICES.iter().map(|(device, ..)| *device);
+    devices.chain([CONSOLE, "/dev/pts/ptmx"]).any(|device| path == Path::new(device))
+}
+
+/// Mounts and populates `/dev`.
+pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_STRICTATIME;
+    mount_at(root, "/dev", "tmpfs", flags, "mode=755,size=65536k")?;
+    create_nodes(plan, root)?;
+    create_symlinks(root).map_err(|e| format!("create the symlinks in /dev: {e}"))?;
+    if plan.terminal.is_some() && root.resolve_nofollow(CONSOLE).is_err() {
+        place::create(root, Path::new(CONSOLE), false)
+            .map_err(|e| format!("create {CONSOLE}: {e}"))?;
+    }
+    let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.on_host(TTY_GROUP));
+    mount_at(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
+    mount_at(root, "/dev/mqueue", "mqueue", DATA_ONLY, "")?;
+    if plan.ipc == Sharing::Host {
+        return bind_at(root, Path::new("/dev/shm"), Path::new("/dev/shm"), false);
+    }
+    mount_at(root, "/dev/shm", "tmpfs", DATA_ONLY, &format!("mode=1777,size={}", plan.shm_size))
+}
+
+/// Bind-mounts the terminal on standard input on `/dev/console`. Called after `pivot_root`.
+pub fn bind_console() -> io::Result<()> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let console = rustix::fs::open(CONSOLE, flags, Mode::empty())?;
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    Tree::of(open_tree(io::stdin(), "", flags)?, Attributes::default())?.attach(console.as_fd())
+}
+
+/// Creates the device nodes. Of several devices with one path the first is used, so requested devices replace the others.
+fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
+    let requested: Vec<Device> = match &plan.devices {
+        Devices::All(files) => files.iter().cloned().chain(device::of_host()).collect(),
+        Devices::Some(files, _) => files.clone(),
+    };
+    let requested = requested.iter().filter_map(|file| {
+        Some((file.source.as_path(), file.target.as_path(), device::facts(file)?))
+    });
+    let (uid, gid) = (plan.on_host(0), plan.on_host(0));
+    let defaults = DEFAULT_DEVICES.map(|(path, major, minor)| {
+        (Path::new(path), Path::new(path), Facts { kind: 'c', major, minor, mode: 0o666, uid, gid })
+    });
+    requested.chain(defaults).try_for_each(|(source, target, facts)| {
+        create_node(root, source, target, &facts)
+            .map_err(|e| format!("create device {}: {e}", target.display()))
+    })
+}
+
+fn create_node(root: &Root, source: &Path, target: &Path, facts: &Facts) -> io::Result<()> {
+    let target = place::clean(target);
+    let parent = target.parent().filter(|parent| parent.starts_with("/dev"));
+    let (Some(parent), Some(name)) = (parent, target.file_name()) else {
+        return Err(io::Error::other("the path must be below /dev"));
+    };
+    let directory = place::exact_directory(root, parent)?;
+    let kind = if facts.kind == 'b' { FileType::BlockDevice } else { FileType::CharacterDevice };
+    match mknodat(&directory, name, kind, Mode::empty(), makedev(facts.major, facts.minor)) {
+        Ok(()) => {}
+        Err(Errno::EXIST) => return Ok(()),
+        // A daemon that itself runs in a user namespace cannot create nodes, but can bind-mount those it has.
+        Err(Errno::PERM) => {
+            let file = place::create(root, &target, false).map_err(io::Error::other)?;
+            return bind_on(&file, source, false, 0);
+        }
+        Err(error) => return Err(error.into()),
+    }
+    let (uid, gid) = (Uid::from_raw(facts.uid), Gid::from_raw(facts.gid));
+    chownat(&directory, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(chmodat(&directory, name, Mode::from_raw_mode(facts.mode), AtFlags::empty())?)
+}
+
+fn create_symlinks(root: &Root) -> io::Result<()> {
+    let directory = place::exact_directory(root, Path::new("/dev"))?;
+    for (name, target) in SYMLINKS {
+        match rustix::fs::symlinkat(target, &directory, name) {
+            // A requested device has this name.
+            Err(Errno::EXIST) => {}
+            created => created?,
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,247 @@
+//! Creates the mounts that a container's plan requests: bind mounts, volumes, tmpfs mounts, secrets, configs, and the generated
+//! files in `/etc`.
+//!
+//! Symlinks in a target are followed within the container, including those in earlier mounts. [`place::check_target`] is applied
+//! to the file descriptor that the mount is attached to.
+
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use nix::mount::MsFlags;
+use pathrs::Root;
+
+use super::place;
+use super::system::{self, DATA_ONLY, DATA_ONLY_ATTRIBUTES};
+use crate::plan::{Cover, Plan, PlanMount};
+use crate::shim::setup::secrets::SecretFile;
+use crate::shim::tree::{Attributes, SharedTrees, Tree};
+use crate::shim::user_namespace::UserNamespace;
+use crate::spec::Propagation;
+
+/// The generated files: their names in the container's state directory, and their targets.
+const OWN_FILES: &[(&str, &str)] =
+    &[("hosts", "/etc/hosts"), ("hostname", "/etc/hostname"), ("resolv.conf", "/etc/resolv.conf")];
+
+/// The mount sources that are not part of the plan.
+pub struct Sources<'a> {
+    pub secrets: Vec<SecretFile>,
+    /// The user namespace for ID-mapped mounts.
+    pub users: Option<&'a UserNamespace>,
+    pub shared: &'a SharedTrees,
+}
+
+struct Mount {
+    target: PathBuf,
+    /// Description for messages, such as "the file /etc/motd".
+    what: String,
+    source: Source,
+    /// Whether the mount is skipped if its target is not allowed or cannot be created.
+    optional: bool,
+}
+
+enum Source {
+    Tree {
+        path: PathBuf,
+        recursive: bool,
+        attributes: Attributes,
+    },
+    /// A bind mount in the same peer group as the host's mount.
+    Shared {
+        root: OwnedFd,
+        is_directory: bool,
+        attributes: Attributes,
+    },
+    Memory {
+        options: String,
+        executable: bool,
+    },
+    /// Hides the target. A missing target is not created, because it would be created on the host.
+    Mask,
+}
+
+/// An attached bind mount whose submounts propagate to the host.
+struct SharedMount {
+    requested: PathBuf,
+    resolved: PathBuf,
+}
+
+/// Creates all requested mounts.
+pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), String> {
+    let mut shared = Vec::new();
+    mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut shared))
+}
+
+/// Lists all mounts, parents before children, so that none hides another.
+fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
+    let Sources { secrets, users, shared } = sources;
+    let replaced = |target: &str| plan.mounts.iter().any(|m| m.target() == Path::new(target));
+    let own = OWN_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
+        let path = plan.dir.join(name);
+        let users = users.and_then(|users| users.mapping(&path));
+        let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+        let attributes = Attributes { flags, private: true, user_namespace: users };
+        let source = Source::Tree { path, recursive: false, attributes };
+        let what = format!("the container's {name}");
+        Ok(Mount { target: target.into(), what, source, optional: true })
+    });
+    let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
+        let flags = libc::MOUNT_ATTR_RDONLY | DATA_ONLY_ATTRIBUTES;
+        // The files already have the owners of the user namespace.
+        let attributes = Attributes { flags, private: true, user_namespace: None };
+        let source = Source::Tree { path, recursive: false, attributes };
+        let what = "a secret or config".to_owned();
+        Ok(Mount { target, what, source, optional: false })
+    });
+    let planned = plan.mounts.iter().map(|mount| Mount::planned(plan, mount, users, shared));
+    let covers = plan.covers.iter().map(|cover| Ok(Mount::cover(cover)));
+    let all = own.chain(planned).chain(secrets).chain(covers);
+    let mut all: Vec<Mount> = all.collect::<Result<_, String>>()?;
+    // The sort is stable, so a mask stays after a bind mount with the same target.
+    all.sort_by(|a, b| a.target.cmp(&b.target));
+    Ok(all)
+}
+
+impl Mount {
+    fn planned(
+        plan: &Plan,
+        mount: &PlanMount,
+        users: Option<&UserNamespace>,
+        shared: &SharedTrees,
+    ) -> Result<Self, String> {
+        let target = mount.target().clone();
+        let (what, source) = match mount {
+            PlanMount::Bind { source, read_only, propagation, recursive, flags, .. } => {
+                let flags = flags | if *read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+                let private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
+                let path = source.clone();
+                let users = users.and_then(|users| users.mapping(source));
+                let attributes = Attributes { flags, private, user_namespace: users };
+                let tree = match shared.get(source) {
+                    Some(root) => Source::Shared {
+                        root: root.try_clone().map_err(|error| error.to_string())?,
+                        is_directory: source.is_dir(),
+                        attributes,
+                    },
+                    None => Source::Tree { path, recursive: *recursive, attributes },
+                };
+                (describe(source)?, tree)
+            }
+            PlanMount::Tmpfs { size, mode, options: asked, .. } => {
+                let mut options = vec![format!("mode={mode:o}")];
+                options.extend(size.map(|size| format!("size={size}")));
+                let others = asked.iter().filter(|option| *option != "exec");
+                options.extend(others.map(|option| tmpfs_option(plan, option)));
+                let executable = asked.iter().any(|option| option == "exec");
+                let source = Source::Memory { options: options.join(","), executable };
+                ("a tmpfs".to_owned(), source)
+            }
+        };
+        Ok(Self { target, what, source, optional: false })
+    }
+
+    fn cover(cover: &Cover) -> Self {
+        let what = "a mask".to_owned();
+        Self { target: cover.target.clone(), what, source: Source::Mask, optional: false }
+    }
+
+    fn error(&self, reason: &str) -> String {
+        format!("cannot mount {} on {}: {reason}", self.what, self.target.display())
+    }
+
+    fn attach(&self, root: &Root, shared: &mut Vec<SharedMount>) -> Result<(), String> {
+        let found = match self.open_target(root, shared) {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(()),
+            Err(_) if self.optional => return Ok(()),
+            Err(reason) => return Err(self.error(&reason)),
+        };
+        if matches!(self.source, Source::Shared { .. }) {
+            let resolved = place::of(root, &found)?;
+            shared.push(SharedMount { requested: self.target.clone(), resolved });
+        }
+        let mismatch = match (self.source.is_directory(), place::is_directory(&found)) {
+            (Some(false), true) => "directory",
+            (Some(true), false) => "file",
+            _ => return self.source.attach(&found).map_err(|e| self.error(&e.to_string())),
+        };
+        Err(format!("cannot mount {} over the {mismatch} {}", self.what, self.target.display()))
+    }
+
+    /// Opens the mount point, and creates it if it is missing. Returns `None` if there is nothing to mask.
+    fn open_target(&self, root: &Root, shared: &[SharedMount]) -> Result<Option<OwnedFd>, String> {
+        let target = place::landing(root, &self.target)?;
+        self.check(&target, shared)?;
+        let found = match (root.resolve(&target), self.source.is_directory()) {
+            (Ok(found), _) => found.into(),
+            (Err(_), None) => return Ok(None),
+            (Err(_), Some(is_directory)) => place::create(root, &target, is_directory)
+                .map_err(|error| format!("cannot create the mount point: {error}"))?,
+        };
+        // Another container may have changed a shared volume since the first check.
+        self.check(&place::of(root, &found)?, shared)?;
+        Ok(Some(found))
+    }
+
+    /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount, from where it would propagate to
+    /// the host.
+    fn check(&self, resolved: &Path, shared: &[SharedMount]) -> Result<(), String> {
+        place::check_target(resolved)?;
+        let redirected = |mount: &&SharedMount| {
+            resolved.starts_with(&mount.resolved) && !self.target.starts_with(&mount.requested)
+        };
+        shared.iter().find(redirected).map_or(Ok(()), |mount| {
+            Err(format!("the target resolves into the shared mount {}", mount.requested.display()))
+        })
+    }
+}
+
+/// Maps the `uid` and `gid` options from container IDs to host IDs.
+fn tmpfs_option(plan: &Plan, option: &str) -> String {
+    let owner = option.split_once('=').filter(|(name, _)| matches!(*name, "uid" | "gid"));
+    match owner.and_then(|(name, id)| Some((name, id.parse::<u32>().ok()?))) {
+        Some((name, id)) => format!("{name}={}", plan.on_host(id)),
+        None => option.to_owned(),
+    }
+}
+
+/// Describes the source of a bind for messages.
+fn describe(source: &Path) -> Result<String, String> {
+    let volume = source.parent().and_then(Path::file_name).filter(|_| source.ends_with("_data"));
+    match (fs::metadata(source), volume) {
+        (Err(_), _) => Err(format!("bind source path does not exist: {}", source.display())),
+        (Ok(_), Some(volume)) => Ok(format!("volume {}", volume.display())),
+        (Ok(meta), None) if meta.is_dir() => Ok(format!("the directory {}", source.display())),
+        (Ok(_), None) => Ok(format!("the file {}", source.display())),
+    }
+}
+
+impl Source {
+    /// Returns whether the mount point must be a directory, or `None` if it can be any file.
+    fn is_directory(&self) -> Option<bool> {
+        match self {
+            Self::Tree { path, .. } => Some(path.is_dir()),
+            Self::Shared { is_directory, .. } => Some(*is_directory),
+            Self::Memory { .. } => Some(true),
+            Self::Mask => None,
+        }
+    }
+
+    fn attach(&self, target: &OwnedFd) -> io::Result<()> {
+        match self {
+            Self::Tree { path, recursive, attributes } => {
+                Tree::open(path, *recursive, *attributes)?.attach(target.as_fd())
+            }
+            Self::Shared { root, attributes, .. } => {
+                Tree::of(root.try_clone()?, *attributes)?.attach(target.as_fd())
+            }
+            Self::Memory { options, executable } => {
+                let mut flags = DATA_ONLY;
+                flags.set(MsFlags::MS_NOEXEC, !executable);
+                system::mount_on(target, "tmpfs", flags, options)
+            }
+            Self::Mask => system::mask(target),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Creates or joins the namespaces of a container. The user namespace is entered last, by `shim::user_namespace`.
+
+use std::fs::File;
+
+use nix::errno::Errno;
+use nix::sched::{CloneFlags, setns, unshare};
+
+use crate::plan::Plan;
+use crate::spec::{NetworkMode, Sharing};
+
+/// Holds the original PID namespace of a process whose children are created in another one.
+pub struct ChildPidNamespace(File);
+
+impl ChildPidNamespace {
+    /// Selects the PID namespace of the children of this process.
+    pub fn set(sharing: &Sharing) -> Result<Self, String> {
+        let own =
+            File::open("/proc/self/ns/pid").map_err(|e| format!("open PID namespace: {e}"))?;
+        switch("pid", CloneFlags::CLONE_NEWPID, sharing)?;
+        Ok(Self(own))
+    }
+
+    /// Creates later children, such as hooks, in the original namespace again.
+    pub fn reset(self) -> Result<(), String> {
+        setns(self.0, CloneFlags::CLONE_NEWPID).map_err(|e| format!("reset PID namespace: {e}"))
+    }
+}
+
+/// Returns the namespaces other than the PID namespace, with their names in the OCI runtime specification.
+pub fn of(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
+    let network = match &plan.network {
+        NetworkMode::None => Sharing::Private,
+        NetworkMode::Namespace(path) => Sharing::Other(path.clone()),
+        NetworkMode::Host => Sharing::Host,
+    };
+    [
+        ("uts", CloneFlags::CLONE_NEWUTS, plan.uts.clone()),
+        ("ipc", CloneFlags::CLONE_NEWIPC, plan.ipc.clone()),
+        ("network", CloneFlags::CLONE_NEWNET, network),
+        ("cgroup", CloneFlags::CLONE_NEWCGROUP, plan.cgroup_namespace.clone()),
+        ("mount", CloneFlags::CLONE_NEWNS, Sharing::Private),
+    ]
+}
+
+/// Moves this process into the namespaces returned by [`of`]. It must already be in the container's cgroup, which becomes the
+/// root of a new cgroup namespace.
+pub fn enter(plan: &Plan) -> Result<(), String> {
+    of(plan).iter().try_for_each(|(name, flag, sharing)| switch(name, *flag, sharing))
+}
+
+/// Sets the host name and domain name, unless the UTS namespace is shared.
+pub fn set_hostname(plan: &Plan) -> Result<(), String> {
+    if plan.uts != Sharing::Private {
+        return Ok(());
+    }
+    nix::unistd::sethostname(&plan.hostname).map_err(|e| format!("set the hostname: {e}"))?;
+    let Some(domain) = &plan.domainname else { return Ok(()) };
+    // SAFETY: the kernel reads `len` bytes, which is the length of the string.
+    let result = unsafe { libc::setdomainname(domain.as_ptr().cast(), domain.len()) };
+    Errno::result(result).map(drop).map_err(|e| format!("set the domain name: {e}"))
+}
+
+fn switch(name: &str, flag: CloneFlags, sharing: &Sharing) -> Result<(), String> {
+    match sharing {
+        Sharing::Host => Ok(()),
+        Sharing::Private => unshare(flag).map_err(|e| format!("create the {name} namespace: {e}")),
+        Sharing::Other(path) => File::open(path)
+            .and_then(|namespace| Ok(setns(namespace, flag)?))
+            .map_err(|e| format!("join the {name} namespace {}: {e}", path.display())),
+    }
+}

@@ -1,0 +1,257 @@
+//! The mounts of a container: what it gets by default, and that no image or volume redirects them to the host.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use swarm_engine::{
+    ContainerSpec, Device, DeviceFile, Mount, MountKind, NetworkMode, Propagation, Rootfs, Sharing,
+};
+
+use crate::canary::Canary;
+use crate::node::{Node, node, sh};
+use crate::users::{Network, bind, volume};
+
+impl Node {
+    /// Creates a volume and returns its directory.
+    pub async fn new_volume(&self, name: &str) -> PathBuf {
+        let created = self.engine.volumes().create(name, "local", BTreeMap::new(), BTreeMap::new());
+        created.await.unwrap().mountpoint
+    }
+
+    /// Returns the test image with a new top layer, and the directory of that layer.
+    pub fn new_layer(&self, name: &str) -> (Rootfs, PathBuf) {
+        let layer = self.dir().join(name);
+        fs::create_dir(&layer).unwrap();
+        let mut rootfs = self.rootfs();
+        rootfs.layers.push(layer.clone());
+        (rootfs, layer)
+    }
+}
+
+#[tokio::test]
+async fn a_volume_below_dev_cannot_redirect_another_onto_the_root() {
+    let Some(node) = node().await else { return };
+    let (canary, network) = (Canary::new(&node), Network::new());
+    symlink("/", node.new_volume("a").await.join("r")).unwrap();
+    let second = node.new_volume("b").await;
+    symlink(&canary.directory, second.join("dev")).unwrap();
+    canary.mirror_in(&second);
+    let mounts = vec![volume("a", "/dev/shm/a"), volume("b", "/dev/shm/a/r")];
+    let spec = ContainerSpec { mounts, ..sh("true") };
+    for spec in [spec.clone(), network.private(spec)] {
+        let created = node.engine.create_on(spec, node.rootfs()).await;
+        canary.assert_untouched();
+        let error = created.unwrap_err().to_string();
+        assert!(error.ends_with("the target resolves to the root directory"), "{error}");
+    }
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn image_volumes_cannot_reach_the_host_through_sysfs() {
+    let Some(node) = node().await else { return };
+    let canary = Canary::new(&node);
+    let (mut rootfs, layer) = node.new_layer("hostile");
+    for (name, target) in [("a", "sys/devices/virtual/net/lo"), ("b", "sys/class/net/lo/r")] {
+        fs::create_dir_all(layer.join(target)).unwrap();
+        symlink(Path::new("/").join(target), layer.join(name)).unwrap();
+        rootfs.config.volumes.insert(format!("/{name}"), Default::default());
+    }
+    symlink("/", layer.join("sys/devices/virtual/net/lo/r")).unwrap();
+    symlink(&canary.directory, layer.join("sys/class/net/lo/r/dev")).unwrap();
+    canary.mirror_in(&layer.join("sys/class/net/lo/r"));
+    let created = node.engine.create_on(sh("true"), rootfs).await;
+    canary.assert_untouched();
+    let error = created.unwrap_err().to_string();
+    assert!(error.ends_with("the target resolves to the root directory"), "{error}");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn a_command_cannot_be_a_host_program_reached_through_a_leaked_descriptor() {
+    let Some(node) = node().await else { return };
+    let program = node.dir().join("busybox");
+    fs::copy("/bin/busybox", &program).unwrap();
+    let (rootfs, layer) = node.new_layer("hostile");
+    let up = "../".repeat(12);
+    let search: Vec<String> =
+        (3..40).map(|fd| format!("/proc/self/fd/{fd}/{up}{}", node.dir().display())).collect();
+    fs::write(layer.join("busybox"), "#!/bin/sh\necho image\n").unwrap();
+    fs::set_permissions(layer.join("busybox"), fs::Permissions::from_mode(0o755)).unwrap();
+    let spec = ContainerSpec {
+        env: vec![format!("PATH={}:/", search.join(":"))],
+        cmd: ["busybox", "echo", "host"].map(str::to_owned).to_vec(),
+        ..ContainerSpec::default()
+    };
+    let container = node.engine.create_on(spec, rootfs).await.unwrap();
+    node.engine.start(&container.id).await.unwrap();
+    node.wait(&container).await;
+    assert_eq!(node.output(&container).await, "image\n");
+    node.clear().await;
+}
+
+/// A shared tmpfs on the host, unmounted on drop.
+struct SharedDirectory(PathBuf);
+
+impl SharedDirectory {
+    fn new(node: &Node) -> Self {
+        let (path, none) = (node.dir().join("shared"), None::<&str>);
+        fs::create_dir(&path).unwrap();
+        mount(Some("tmpfs"), &path, Some("tmpfs"), MsFlags::empty(), none).unwrap();
+        mount(none, &path, none, MsFlags::MS_SHARED, none).unwrap();
+        Self(path)
+    }
+}
+
+impl Drop for SharedDirectory {
+    fn drop(&mut self) {
+        while umount2(&self.0, MntFlags::MNT_DETACH).is_ok() {}
+    }
+}
+
+#[tokio::test]
+async fn an_image_cannot_mount_on_the_host_through_a_shared_bind_mount() {
+    let Some(node) = node().await else { return };
+    let shared = SharedDirectory::new(&node);
+    fs::create_dir(shared.0.join("etc")).unwrap();
+    fs::write(shared.0.join("etc/file"), "host").unwrap();
+    let (mut rootfs, layer) = node.new_layer("hostile");
+    fs::create_dir(layer.join("etc")).unwrap();
+    symlink("/a/etc/file", layer.join("etc/hostname")).unwrap();
+    symlink("/a/etc", layer.join("link")).unwrap();
+    let (source, propagation) = (shared.0.clone(), Propagation::Rshared);
+    let kind = MountKind::Bind { source, read_only: true, propagation, recursive: true };
+    let spec = ContainerSpec { mounts: vec![Mount { target: "/a".into(), kind }], ..sh("true") };
+    for (declared, is_allowed) in [("/a/etc", true), ("/link", false)] {
+        rootfs.config.volumes = [(declared.to_owned(), Default::default())].into();
+        let created = node.engine.create_on(spec.clone(), rootfs.clone()).await;
+        assert_eq!(fs::read_to_string(shared.0.join("etc/file")).unwrap(), "host");
+        assert_eq!(created.is_ok(), is_allowed, "{created:?}");
+    }
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn volumes_are_nodev_unless_a_bind_volume_asks_for_dev() {
+    let Some(node) = node().await else { return };
+    let with_options = |name: &str, options: [&str; 3]| {
+        let mut mount = volume(name, &format!("/{name}"));
+        if let MountKind::Volume { options: map, .. } = &mut mount.kind {
+            *map = ["type", "device", "o"]
+                .map(str::to_owned)
+                .into_iter()
+                .zip(options.map(str::to_owned))
+                .collect();
+        }
+        mount
+    };
+    let (host, cache) = (node.dir().join("host"), node.config.root.join("cache"));
+    for directory in [&host, &cache] {
+        fs::create_dir(directory).unwrap();
+    }
+    let host = host.to_str().unwrap();
+    let mounts = vec![
+        volume("named", "/named"),
+        with_options("memory", ["tmpfs", "tmpfs", "size=1m"]),
+        with_options("bound", ["none", host, "bind"]),
+        with_options("devices", ["none", host, "bind,dev"]),
+        bind(&cache, "/cache"),
+    ];
+    let mut rootfs = node.rootfs();
+    rootfs.config.volumes.insert("/declared".to_owned(), Default::default());
+    let line = "for v in named memory bound devices cache declared; do mknod /$v/$v c 1 5 || echo failed; \
+                head -c 1 /$v/$v > /dev/null 2>&1 && echo $v; done";
+    let container =
+        node.engine.create_on(ContainerSpec { mounts, ..sh(line) }, rootfs).await.unwrap();
+    node.engine.start(&container.id).await.unwrap();
+    node.wait(&container).await;
+    assert_eq!(node.output(&container).await, "devices\n");
+    node.clear().await;
+}
+
+/// Lists each system mount with its filesystem type and `ro` or `rw`, then checks the devices.
+const INSPECT: &str = "\
+    while read source target type options rest; do case $target in \
+    /proc|/dev|/dev/pts|/dev/mqueue|/dev/shm|/sys|/proc/sys|/sys/firmware) \
+    echo $target $type ${options%%,*};; esac; done < /proc/mounts; \
+    for d in null zero full random urandom tty ptmx; do [ -c /dev/$d ] || echo missing $d; done; \
+    [ -e /dev/fd/1 ] || echo missing fd; \
+    cat /sys/fs/cgroup/pids.max /sys/fs/cgroup/pids/pids.max 2>/dev/null; true";
+
+fn system_mounts(sys: &str) -> String {
+    format!(
+        "/proc proc rw\n/dev tmpfs rw\n/dev/pts devpts rw\n/dev/mqueue mqueue rw\n\
+         /dev/shm tmpfs rw\n/sys sysfs {sys}\n"
+    )
+}
+
+#[tokio::test]
+async fn system_mounts_are_restricted_unless_the_container_is_privileged() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let restricted = system_mounts("ro") + "/proc/sys proc ro\n/sys/firmware tmpfs ro\n4096\n";
+    assert_eq!(node.finish(sh(INSPECT)).await.1, restricted);
+    assert_eq!(node.finish(network.private(sh(INSPECT))).await.1, restricted);
+    assert_eq!(node.finish(ContainerSpec { read_only: true, ..sh(INSPECT) }).await.1, restricted);
+    let line = format!("{INSPECT}; [ -c /dev/kmsg ] && echo kmsg");
+    let privileged = ContainerSpec { privileged: true, ..sh(&line) };
+    assert_eq!(node.finish(privileged).await.1, system_mounts("rw") + "4096\nkmsg\n");
+    let line =
+        "for d in /sys/fs/cgroup /sys/fs/cgroup/pids; do mkdir $d/x 2>/dev/null && echo $d; done";
+    assert_eq!(node.finish(sh(line)).await.1, "");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn host_namespaces_get_the_mounts_of_the_host() {
+    let Some(node) = node().await else { return };
+    let kinds = ["pid", "ipc", "uts", "cgroup", "net"];
+    let line = format!(
+        "for n in {}; do readlink /proc/self/ns/$n; done; [ -d /proc/{} ] && ls -d /sys/class/net/lo",
+        kinds.join(" "),
+        std::process::id()
+    );
+    let spec = ContainerSpec {
+        pid: Sharing::Host,
+        ipc: Sharing::Host,
+        uts: Sharing::Host,
+        cgroup: Sharing::Host,
+        network: NetworkMode::Host,
+        ..sh(&line)
+    };
+    let own =
+        |kind| format!("{}\n", fs::read_link(format!("/proc/self/ns/{kind}")).unwrap().display());
+    assert_eq!(node.finish(spec).await.1, kinds.map(own).concat() + "/sys/class/net/lo\n");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn devices_the_console_and_sysctls_are_set_up() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let device = |target: &str| Device {
+        source: "/dev/zero".into(),
+        target: target.into(),
+        access: "r".to_owned(),
+        file: DeviceFile::default(),
+    };
+    let line = "head -c 3 /dev/sub/zero | wc -c; [ /dev/console -ef $(tty) ] && echo console; \
+                cat /proc/sys/kernel/msgmax";
+    let sysctls = [("kernel.msgmax".to_owned(), "4321".to_owned())].into();
+    let spec =
+        ContainerSpec { devices: vec![device("/dev/sub/zero")], tty: true, sysctls, ..sh(line) };
+    for spec in [spec.clone(), network.private(spec)] {
+        assert_eq!(node.finish(spec).await.1.replace('\r', ""), "3\nconsole\n4321\n");
+    }
+    let outside = ContainerSpec { devices: vec![device("/dev/../etc/zero")], ..sh("true") };
+    let error = node.engine.create_on(outside, node.rootfs()).await.unwrap_err().to_string();
+    assert!(error.ends_with("the path must be below /dev"), "{error}");
+    let sysctls = [("kernel.panic".to_owned(), "invalid".to_owned())].into();
+    let global = ContainerSpec { sysctls, ..sh("true") };
+    let error = node.engine.create_on(global, node.rootfs()).await.unwrap_err().to_string();
+    assert!(error.contains("kernel.panic") && error.contains("namespace"), "{error}");
+    node.clear().await;
+}
