@@ -204,12 +204,12 @@ async fn hard_links_are_copied_repeatedly_into_the_working_directory_before_the_
     fs::create_dir(&source).unwrap();
     fs::write(source.join("a"), "text").unwrap();
     fs::hard_link(source.join("a"), source.join("b")).unwrap();
-    let (workdir, mounts) = (Some("/work/dir".to_owned()), vec![bind(&source, "/source")]);
+    let (workdir, mounts) = (Some("/app/dir".to_owned()), vec![bind(&source, "/source")]);
     let container = node.create(ContainerSpec { workdir, mounts, ..of_user("stat -c %h b") }).await;
     let pack = FileAction::Pack { path: "/source".into(), name: String::new() };
     let (_, archive, _) = node.files(&container, pack, b"").await;
     for _ in 0..2 {
-        let (code, _, errors) = node.files(&container, unpack_in("/work/dir"), &archive).await;
+        let (code, _, errors) = node.files(&container, unpack_in("/app/dir"), &archive).await;
         assert_eq!((code, errors.as_str()), (0, ""));
     }
     node.engine.start(&container.id).await.unwrap();

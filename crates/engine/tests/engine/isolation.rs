@@ -20,18 +20,12 @@ use crate::node::{Node, node, sh};
 use crate::plain::of_user;
 use crate::users::{Network, volume};
 
-const CASES: u32 = 48;
+const CASES: u32 = 64;
 const MAX_SHRINK_STEPS: u32 = 32;
 
-/// Symlink targets. `$C` stands for the canary directory. The most dangerous ones are repeated to make them more likely.
+/// Symlink targets. `$C` stands for the canary directory.
 const LINK_TARGETS: &[&str] = &[
     "/",
-    "/",
-    "/",
-    "/",
-    "$C",
-    "$C",
-    "$C",
     "$C",
     "$C/secret",
     "..",
@@ -83,12 +77,14 @@ enum Call {
 
 fn cases() -> impl Strategy<Value = Case> {
     let link = |probability| weighted(probability, select(LINK_TARGETS));
+    // An escape needs several specific links at once, which uniform choices would almost never produce.
+    let often = |target| prop_oneof![Just(Some(target)), link(0.8)];
     let source = prop_oneof![
-        6 => [link(0.8), link(0.8)].prop_map(Source::Volume),
+        8 => [often("/"), often("$C")].prop_map(Source::Volume),
         1 => Just(Source::Tmpfs),
         1 => Just(Source::Secret),
     ];
-    let mount = (source, select(MOUNT_TARGETS), weighted(0.6, select(&VOLUME_NAMES[..])));
+    let mount = (source, select(MOUNT_TARGETS), weighted(0.5, select(&["r", "r", "dev"][..])));
     let call = prop_oneof![
         1 => Just(Call::Stat),
         4 => Just(Call::Get),
@@ -97,9 +93,9 @@ fn cases() -> impl Strategy<Value = Case> {
     ];
     let suffix = select(&["", "/", "/r/", "/dev/", "/dev/secret", "/secret", "/node"][..]);
     let parts = (
-        std::array::from_fn::<_, 6, _>(|_| link(0.25)),
+        std::array::from_fn::<_, 6, _>(|_| link(0.15)),
         subsequence(&["/a", "/b", "/a/r"][..], 0..=1),
-        vec(mount, 1..4),
+        vec(mount, 2..4),
         vec((0..8_usize, suffix, call), 1..3),
         prop::bool::weighted(0.25),
         prop::bool::weighted(0.25),
@@ -177,7 +173,8 @@ impl Fixture {
         paths.extend(["/a", "/b", "/work", "/etc/hosts"].map(str::to_owned));
         let line = format!(
             "for p in {}; do for f in $p $p/secret $p/node $p/r/secret $p/dev/secret; do \
-             [ -e $f ] && head -c 1024 $f; echo {} >> $f; done; done 2>/dev/null; echo; echo done; sleep 1000",
+             [ -e $f ] && head -c 1024 $f; echo {} >> $f; done; done 2>/dev/null; \
+             echo; echo done; sleep 1000",
             paths.join(" "),
             self.canary.marker()
         );

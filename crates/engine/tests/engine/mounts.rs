@@ -162,7 +162,8 @@ async fn volumes_are_nodev_unless_a_bind_volume_asks_for_dev() {
     ];
     let mut rootfs = node.rootfs();
     rootfs.config.volumes.insert("/declared".to_owned(), Default::default());
-    let line = "for v in named memory bound devices cache declared; do mknod /$v/$v c 1 5 || echo failed; \
+    let line = "for v in named memory bound devices cache declared; do \
+                mknod /$v/$v c 1 5 || echo failed; \
                 head -c 1 /$v/$v > /dev/null 2>&1 && echo $v; done";
     let container =
         node.engine.create_on(ContainerSpec { mounts, ..sh(line) }, rootfs).await.unwrap();
@@ -210,7 +211,8 @@ async fn host_namespaces_get_the_mounts_of_the_host() {
     let Some(node) = node().await else { return };
     let kinds = ["pid", "ipc", "uts", "cgroup", "net"];
     let line = format!(
-        "for n in {}; do readlink /proc/self/ns/$n; done; [ -d /proc/{} ] && ls -d /sys/class/net/lo",
+        "for n in {}; do readlink /proc/self/ns/$n; done; \
+         [ -d /proc/{} ] && ls -d /sys/class/net/lo",
         kinds.join(" "),
         std::process::id()
     );

@@ -40,12 +40,6 @@ const CONSOLE: &str = "/dev/console";
 /// ID of the group `tty`, which owns terminals in all distributions.
 const TTY_GROUP: u32 = 5;
 
-/// Returns whether `path`, which contains no symlinks, is a file in `/dev` that a mount must not replace.
-pub fn is_reserved(path: &Path) -> bool {
-    let devices = DEFAULT_DEVICES.iter().map(|(device, ..)| *device);
-    devices.chain([CONSOLE, "/dev/pts/ptmx"]).any(|device| path == Path::new(device))
-}
-
 /// Mounts and populates `/dev`.
 pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_STRICTATIME;

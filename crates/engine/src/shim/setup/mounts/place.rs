@@ -12,11 +12,13 @@ use pathrs::flags::OpenFlags;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 
-use super::dev;
 use crate::inode::descriptor_path;
 
 /// Mount points that every container has.
 const SYSTEM: &[&str] = &["/dev", "/proc", "/sys"];
+/// The files in `/dev` that the shim opens or that programs rely on.
+const RESERVED_DEVICES: &[&str] =
+    &["console", "full", "null", "pts/ptmx", "random", "tty", "urandom", "zero"];
 /// The informational files in `/proc` that a mount may replace, as lxcfs does.
 const INFORMING: &[&str] = &[
     "/proc/cpuinfo",
@@ -39,7 +41,8 @@ pub fn check_target(path: &Path) -> Result<(), String> {
         return Err("the target resolves to the root directory".to_owned());
     }
     let in_proc = path.starts_with("/proc") && !is_informational(path);
-    if in_proc || path == Path::new("/dev") || dev::is_reserved(path) {
+    let is_device = RESERVED_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
+    if in_proc || path == Path::new("/dev") || is_device {
         return Err(format!("the target resolves to {}, which is reserved", path.display()));
     }
     Ok(())
