@@ -53,7 +53,7 @@ ln -s /usr/local/bin/swarmd-shim "./$bin_dir/swarmd-shim"
 release=$(ls "$kernel/lib/modules")
 modules=lib/modules/$release
 mkdir -p "$modules"
-for part in net lib crypto arch fs/overlayfs drivers/net; do
+for part in net lib crypto arch fs/overlayfs drivers/block drivers/net; do
     source=$kernel/$modules/kernel/$part
     [ -d "$source" ] || continue
     mkdir -p "$modules/kernel/${part%/*}"

@@ -12,7 +12,7 @@ mount -t tmpfs tmpfs /dev/shm
 mount -t cgroup2 -o nsdelegate cgroup2 /sys/fs/cgroup
 mount -t tmpfs tmpfs /run
 hostname machine
-for module in dummy overlay veth bridge br_netfilter vxlan tun nf_tables; do
+for module in loop dummy overlay veth bridge br_netfilter vxlan tun nf_tables; do
     modprobe "$module" || echo "FAIL load the kernel module $module"
 done
 ip link set lo up

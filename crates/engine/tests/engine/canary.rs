@@ -1,31 +1,33 @@
 //! A directory and a device of the host that no container may read or change.
 //!
-//! inotify reports every access to the directory. The device is the kernel log, because every kernel has it and the default
-//! device rules deny it.
+//! inotify reports every access to the directory. The device is a loop device that contains a secret.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Read};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::node::Node;
 
-/// The content of the files in the canary directory.
+/// The content of the files in the canary directory, and the start of the device.
 const SECRET: &str = "secret of the host";
-/// Maximum size in bytes of a record in the kernel log.
-const RECORD_SIZE: usize = 8192;
+/// Size of the device in bytes.
+const DEVICE_SIZE: u64 = 4096;
+
+// From <linux/loop.h>.
+const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4c82;
+const LOOP_CONFIGURE: libc::Ioctl = 0x4c0a;
+const LO_FLAGS_AUTOCLEAR: u32 = 4;
 
 pub struct Canary {
     /// Contains the files `ptmx` and `secret`.
     pub directory: PathBuf,
     events: File,
-    /// Yields the records written since the canary was created.
-    log: File,
-    /// What a read from the device returns first.
-    first_record: Vec<u8>,
+    device: File,
 }
 
 impl Canary {
@@ -37,23 +39,13 @@ impl Canary {
         }
         let events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
         inotify::add_watch(&events, &directory, WatchFlags::ALL_EVENTS).unwrap();
-        let mut log =
-            OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open("/dev/kmsg").unwrap();
-        let first_record =
-            next_record(&log).expect("the kernel log is not empty").trim_ascii_end().to_vec();
-        log.seek(SeekFrom::End(0)).unwrap();
-        Self { directory, events: events.into(), log, first_record }
+        Self { directory, events: events.into(), device: loop_device() }
     }
 
     /// Creates a node for the canary device.
-    pub fn create_device(path: &Path) {
-        let mode = Mode::from_raw_mode(0o666);
-        mknodat(CWD, path, FileType::CharacterDevice, mode, makedev(1, 11)).unwrap();
-    }
-
-    /// Returns the text that attacks write to the device.
-    pub fn marker(&self) -> String {
-        format!("written-to-{}", self.directory.display())
+    pub fn create_device(&self, path: &Path) {
+        let (mode, number) = (Mode::from_raw_mode(0o666), self.device.metadata().unwrap().rdev());
+        mknodat(CWD, path, FileType::BlockDevice, mode, number).unwrap();
     }
 
     /// Creates the canary's path below `root`, so that a symlink to it is valid both in a container and on the host.
@@ -63,8 +55,7 @@ impl Canary {
 
     /// Panics if `output` contains data from the directory or the device.
     pub fn assert_not_in(&self, output: &[u8]) {
-        assert!(!contains(output, SECRET.as_bytes()), "the canary directory was read");
-        assert!(!contains(output, &self.first_record), "the canary device was read");
+        assert!(memchr::memmem::find(output, SECRET.as_bytes()).is_none(), "the canary was read");
     }
 
     /// Panics if the directory was accessed or the device was written since the last call.
@@ -73,24 +64,31 @@ impl Canary {
         let length = (&self.events).read(&mut buffer).unwrap_or(0);
         let events = String::from_utf8_lossy(&buffer[..length]).replace(char::is_control, "");
         assert!(length == 0, "the canary directory was accessed: {events}");
-        while let Some(record) = next_record(&self.log) {
-            assert!(!contains(&record, self.marker().as_bytes()), "the canary device was written");
-        }
+        let mut start = [0; SECRET.len()];
+        self.device.read_exact_at(&mut start, 0).unwrap();
+        assert_eq!(start, SECRET.as_bytes(), "the canary device was written");
     }
 }
 
-fn next_record(mut log: &File) -> Option<Vec<u8>> {
-    let mut record = vec![0; RECORD_SIZE];
+/// Creates a loop device that starts with [`SECRET`]. The kernel detaches it when the file is closed.
+fn loop_device() -> File {
+    let backing = tempfile::tempfile().unwrap();
+    backing.set_len(DEVICE_SIZE).unwrap();
+    backing.write_all_at(SECRET.as_bytes(), 0).unwrap();
+    // `struct loop_config`, with only `fd` and `info.lo_flags` set.
+    let mut config = [0_u32; 76];
+    (config[0], config[15]) = (backing.as_raw_fd().unsigned_abs(), LO_FLAGS_AUTOCLEAR);
+    let control = File::open("/dev/loop-control").expect("the kernel has loop devices");
     loop {
-        match log.read(&mut record) {
-            Ok(length) => return Some(record[..length].to_vec()),
-            // The kernel has overwritten records that were not read yet.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
-            Err(_) => return None,
+        // SAFETY: the request has no argument.
+        let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) };
+        let device = OpenOptions::new().read(true).write(true).open(format!("/dev/loop{number}"));
+        let device = device.unwrap();
+        // SAFETY: the kernel reads a `struct loop_config`, which has the size of `config`.
+        if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, config.as_ptr()) } == 0 {
+            return device;
         }
+        // Another test has taken this device first.
+        assert_eq!(io::Error::last_os_error().raw_os_error(), Some(libc::EBUSY));
     }
-}
-
-fn contains(data: &[u8], part: &[u8]) -> bool {
-    memchr::memmem::find(data, part).is_some()
 }

@@ -109,7 +109,7 @@ async fn a_file_that_is_swapped_with_a_device_is_never_read_as_the_device() {
     fs::create_dir(&shared).unwrap();
     let (file, device) = (shared.join("file"), shared.join("device"));
     fs::write(&file, [0; 1024]).unwrap();
-    Canary::create_device(&device);
+    canary.create_device(&device);
     let spec = ContainerSpec { mounts: vec![bind(&shared, "/v")], ..of_user("true") };
     let container = node.create(spec).await;
     let done = Arc::new(AtomicBool::new(false));

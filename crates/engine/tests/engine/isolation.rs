@@ -127,7 +127,7 @@ impl Fixture {
     /// Fills an image layer or a volume.
     fn populate(&self, root: &Path, names: &[&str], links: &[Link]) {
         self.canary.mirror_in(root);
-        Canary::create_device(&root.join("node"));
+        self.canary.create_device(&root.join("node"));
         for (name, target) in names.iter().zip(links) {
             let Some(target) = target else { continue };
             let path = root.join(name);
@@ -173,10 +173,9 @@ impl Fixture {
         paths.extend(["/a", "/b", "/work", "/etc/hosts"].map(str::to_owned));
         let line = format!(
             "for p in {}; do for f in $p $p/secret $p/node $p/r/secret $p/dev/secret; do \
-             [ -e $f ] && head -c 1024 $f; echo {} >> $f; done; done 2>/dev/null; \
+             [ -e $f ] && head -c 1024 $f; echo changed >> $f; done; done 2>/dev/null; \
              echo; echo done; sleep 1000",
-            paths.join(" "),
-            self.canary.marker()
+            paths.join(" ")
         );
         // Only tasks get secrets and user namespaces at creation, and only other containers allow `cp` before the start.
         let spec =
@@ -193,7 +192,7 @@ impl Fixture {
                 Call::Get => (FileAction::Pack { path, name: "copy".to_owned() }, Vec::new()),
                 Call::Export => (FileAction::Export, Vec::new()),
                 Call::Put(name) => {
-                    let archive = archive_with(name, self.canary.marker().as_bytes());
+                    let archive = archive_with(name, b"changed");
                     (FileAction::Unpack { folder: path, keep_owners: false }, archive)
                 }
             };
