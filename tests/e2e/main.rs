@@ -39,6 +39,7 @@ mod guests;
 mod host_access;
 mod identity;
 mod image_tools;
+mod image_trust;
 mod images;
 mod ingress;
 mod jobs;

@@ -1,4 +1,4 @@
-//! The registry that a cluster runs for itself: every node uses it without being told how, and others with its login.
+//! The registry that a cluster runs for itself: managers use it without configuration, and other machines with its login.
 
 use std::fs;
 use std::process::Command;
@@ -6,9 +6,9 @@ use std::process::Command;
 use support::{Cluster, Outcome, eventually, program};
 use tempfile::TempDir;
 
-/// Has a host join the cluster of m1 as a worker.
+/// Joins a host to the cluster of m1 as a manager.
 fn join(cluster: &Cluster, node: &str) {
-    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
     let manager = format!("{}:2377", cluster.address("m1"));
     cluster.ctl(node, &["join", "--token", &token, &manager]).ok();
 }
@@ -29,7 +29,7 @@ fn skopeo(cluster: &Cluster, args: &[&str]) -> Outcome {
 }
 
 #[test]
-fn every_node_pulls_and_pushes_also_one_that_joins_later_and_others_need_the_login() {
+fn managers_pull_and_push_until_demoted_and_other_machines_need_the_login() {
     if program("docker-registry").is_none() || program("skopeo").is_none() {
         return;
     }
@@ -38,7 +38,7 @@ fn every_node_pulls_and_pushes_also_one_that_joins_later_and_others_need_the_log
     join(&cluster, "m2");
     let refused = cluster.ctl("m1", &["registry", "create", "--replicas", "2"]).refused();
     assert!(refused.contains("--volume"), "{refused}");
-    let made = cluster.ctl("m1", &["registry", "create"]).ok();
+    let made = cluster.ctl("m1", &["registry", "create", "--constraint", "node.hostname==m1"]).ok();
     assert!(made.ends_with("localhost:5000/"), "{made}");
     let refused = cluster.ctl("m1", &["registry", "create"]).refused();
     assert!(refused.contains("the swarm has a registry already"), "{refused}");
@@ -78,6 +78,12 @@ fn every_node_pulls_and_pushes_also_one_that_joins_later_and_others_need_the_log
     skopeo(&cluster, &[&["copy"][..], &flags, &places].concat()).ok();
     cluster.ctl("m1", &["pull", "localhost:5000/copied:2"]).ok();
     assert_eq!(digest(&cluster, "m1", "localhost:5000/copied:2"), digest(&cluster, "m2", image));
+
+    cluster.ctl("m1", &["node", "demote", "m2"]).ok();
+    eventually("the demoted manager cannot push", || {
+        let pushed = cluster.ctl("m2", &["push", image]);
+        if pushed.stderr.contains("workers cannot push") { Ok(()) } else { Err(pushed.stderr) }
+    });
 
     cluster.ctl("m1", &["registry", "rm"]).ok();
     assert_eq!(cluster.ctl("m1", &["registry", "ls", "-q"]).ok(), "");
@@ -127,12 +133,11 @@ fn images_of_a_stack_are_built_and_run_on_all_nodes_with_and_without_a_registry(
     assert!(image().starts_with("localhost:5001/shop-web:latest@sha256:"), "{}", image());
     cluster.wait_running("m1", "shop_web", 2);
     cluster.wait_logged("m1", "shop_web", "second");
-    cluster.ctl("w1", &["pull", "localhost:5001/shop-web"]).ok();
 
     let path = folder.path().display().to_string();
     let build = ["build", "--push", "-t", "tools/said:1", "--build-arg", "SAY=x", &path];
     let mut command: Command = cluster.ctl_command("m1", &build);
     let told = Outcome::of(&mut command).ok();
     assert!(told.contains("localhost:5001/tools/said"), "{told}");
-    cluster.ctl("w1", &["pull", "localhost:5001/tools/said:1"]).ok();
+    cluster.ctl("m1", &["pull", "localhost:5001/tools/said:1"]).ok();
 }

@@ -16,7 +16,7 @@ fn an_image_for_two_platforms_is_built_and_stored_in_the_registry_as_an_index() 
     if program("docker-registry").is_none() {
         return;
     }
-    let cluster = Cluster::with_busybox(1, 1);
+    let cluster = Cluster::with_busybox(2, 0);
     cluster.ctl("m1", &["registry", "create"]).ok();
     let folder = TempDir::new().expect("a folder");
     let path = folder.path().display().to_string();
@@ -30,16 +30,16 @@ fn an_image_for_two_platforms_is_built_and_stored_in_the_registry_as_an_index() 
     let image = "localhost:5000/tools/files:1";
     let inspect = |node: &str, name: &str| cluster.ctl(node, &["manifest", "inspect", name]).ok();
     assert_eq!(architectures(&inspect("m1", image)), ["amd64", "arm64"]);
-    // The worker does not have it, and asks the registry.
-    assert_eq!(inspect("w1", image), inspect("m1", image));
+    // The other manager does not have it, and queries the registry.
+    assert_eq!(inspect("m2", image), inspect("m1", image));
     let label = |node: &str| {
         let format = "{{.Architecture}} {{.Config.Labels.for}}";
         cluster.ctl(node, &["image", "inspect", "--format", format, image]).ok()
     };
-    cluster.ctl("w1", &["pull", image]).ok();
-    assert_eq!((label("w1"), label("m1")), (label("m1"), label("w1")));
-    cluster.ctl("w1", &["pull", "--platform", "linux/arm64", image]).ok();
-    assert_eq!(label("w1"), "arm64 arm64");
+    cluster.ctl("m2", &["pull", image]).ok();
+    assert_eq!((label("m2"), label("m1")), (label("m1"), label("m2")));
+    cluster.ctl("m2", &["pull", "--platform", "linux/arm64", image]).ok();
+    assert_eq!(label("m2"), "arm64 arm64");
 
     let create = ["manifest", "create", "localhost:5000/all:1", "busybox", image];
     cluster.ctl("m1", &create).ok();

@@ -105,7 +105,7 @@ impl Agent {
         let lease = Lease::new(lease);
         let ledger_dir = config.state_dir.join("tasks");
         let (ledger, known) = open_ledger(&ledger_dir)?;
-        let fetcher = fetcher(&config, &assignments);
+        let fetcher = fetcher(&config, &assignments, &session);
         let paths = PathMonitor::new(config.net.clone(), assignments.clone());
         // Networks come before tasks, which need names and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
@@ -217,12 +217,13 @@ impl Agent {
 fn fetcher(
     config: &AgentConfig,
     assignments: &watch::Receiver<Option<Arc<Assignments>>>,
+    session: &watch::Receiver<SessionState>,
 ) -> Fetcher {
     Fetcher::new(
         config.engine.images().clone(),
         config.credentials.clone(),
         assignments.clone(),
-        config.managers.clone(),
+        session.clone(),
     )
 }
 

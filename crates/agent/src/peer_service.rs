@@ -8,30 +8,24 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt};
 use swarm_api::peer_server::Peer;
 use swarm_api::{
-    BlobChunk, BlobRef, DiagnoseNodeRequest, FetchBlobRequest, FindImageRequest, FindImageResponse,
+    BlobChunk, DiagnoseNodeRequest, FetchBlobRequest, FindImageRequest, FindImageResponse,
     FindNetworkRequest, FindNetworkResponse, NodeDiagnosis,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
-use swarm_engine::image::ImageError;
 use swarm_overlay_net::NetError;
-use tokio::io::AsyncSeekExt;
 use tokio::sync::watch;
-use tokio_util::io::ReaderStream;
 use tonic::{Request, Response, Status};
 
 use crate::agent::Agent;
 use crate::assignment::Assignments;
 use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
-use crate::images::service::status;
-
-/// Bytes in one message: many enough that the framing costs nothing, and far below gRPC's limit of 4 MiB.
-const CHUNK: usize = 256 << 10;
+use crate::images::source::ImageSource;
 
 /// Serves [`Peer`].
 pub struct PeerService {
-    engine: Engine,
+    images: ImageSource,
     own_id: String,
     doctor: Doctor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -40,19 +34,21 @@ pub struct PeerService {
 
 impl PeerService {
     /// Node `own_id` is this one. It may ask too, when its manager does.
-    pub fn new(engine: Engine, agent: &Agent, own_id: String) -> Self {
+    pub fn new(engine: &Engine, agent: &Agent, own_id: String) -> Self {
         let (doctor, paths) = (agent.doctor(), agent.paths());
-        Self { engine, own_id, doctor, assignments: agent.assignments(), paths }
+        let images = ImageSource { images: engine.images().clone(), session: agent.session() };
+        Self { images, own_id, doctor, assignments: agent.assignments(), paths }
     }
 
-    fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    /// Returns the id of the calling node.
+    fn admit<T>(&self, request: &Request<T>) -> Result<String, Status> {
         let Some(Caller::Node { node_id, .. }) = request.extensions().get::<Caller>() else {
             return Err(Status::unauthenticated("only members of the cluster may ask this"));
         };
         let known =
             self.assignments.borrow().as_ref().is_some_and(|s| s.peers.contains_key(node_id));
         if known || *node_id == self.own_id {
-            return Ok(());
+            return Ok(node_id.clone());
         }
         let text = format!("node {node_id} is not among the nodes that this one knows");
         Err(Status::permission_denied(text))
@@ -65,19 +61,10 @@ impl Peer for PeerService {
         &self,
         request: Request<FindImageRequest>,
     ) -> Result<Response<FindImageResponse>, Status> {
-        self.admit(&request)?;
-        let images = self.engine.images();
-        let image = match images.get(&request.get_ref().reference).await {
-            Ok(image) => image,
-            Err(ImageError::NotFound(_)) => return Ok(Response::new(Default::default())),
-            Err(error) => return Err(status(error)),
-        };
-        let blobs = images.manifest_blobs(&image.digest).await.map_err(status)?;
-        Ok(Response::new(FindImageResponse {
-            found: true,
-            blobs: blobs.into_iter().map(|(digest, size)| BlobRef { digest, size }).collect(),
-            manifest_digest: image.digest,
-        }))
+        let caller = self.admit(&request)?;
+        let digest = self.images.find(&caller, request.into_inner()).await?;
+        let (found, manifest_digest) = (digest.is_some(), digest.unwrap_or_default());
+        Ok(Response::new(FindImageResponse { found, manifest_digest }))
     }
 
     async fn diagnose_node(
@@ -94,16 +81,8 @@ impl Peer for PeerService {
         &self,
         request: Request<FetchBlobRequest>,
     ) -> Result<Response<Self::FetchBlobStream>, Status> {
-        self.admit(&request)?;
-        let FetchBlobRequest { digest, offset } = request.into_inner();
-        let (file, size) = self.engine.images().open_blob(&digest).await.map_err(status)?;
-        if offset > size {
-            let text = format!("offset {offset} is beyond the {size} bytes of {digest}");
-            return Err(Status::out_of_range(text));
-        }
-        let mut file = tokio::fs::File::from_std(file);
-        file.seek(std::io::SeekFrom::Start(offset)).await?;
-        let chunks = ReaderStream::with_capacity(file, CHUNK);
+        let caller = self.admit(&request)?;
+        let chunks = self.images.open(&caller, request.into_inner()).await?;
         let stream = chunks.map(|chunk| match chunk {
             Ok(data) => Ok(BlobChunk { data }),
             Err(error) => Err(Status::from(error)),

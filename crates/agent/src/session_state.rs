@@ -29,6 +29,12 @@ impl SessionState {
         self.message.as_ref()?.api_clients.iter().find(|client| is_meant(client))
     }
 
+    /// Returns whether the node is a manager according to the last session message. A certificate does not show a demotion.
+    pub fn is_manager(&self, node_id: &str) -> bool {
+        let mut managers = self.message.iter().flat_map(|message| &message.managers);
+        managers.any(|manager| manager.node_id == node_id)
+    }
+
     fn session_id(&self) -> Option<&str> {
         self.connection.as_ref().map(|connection| connection.session_id.as_str())
     }

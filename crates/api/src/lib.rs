@@ -21,6 +21,7 @@ pub mod host_access;
 pub mod hosts;
 pub mod id;
 pub mod image;
+pub mod image_access;
 pub mod interned;
 pub mod kernel;
 pub mod level;

@@ -14,7 +14,7 @@ use crate::client::Client;
 /// Commands on the cluster's own registry.
 #[derive(Subcommand, Debug)]
 pub enum RegistryCommand {
-    /// Run a registry that every node trusts, pulls from and pushes to
+    /// Run a registry that managers push to and all tasks can use
     Create(create::CreateFlags),
     /// Show its names, its certificate and its login, for machines that are no nodes
     Inspect(inspect::InspectFlags),

@@ -142,6 +142,7 @@ impl From<ImageError> for Error {
             ImageError::NotFound(_)
             | ImageError::NotInRegistry { .. }
             | ImageError::Unauthorized { .. }
+            | ImageError::ManagersOnly { .. }
             | ImageError::WrongPlatform { .. }
             // The beginning of several ids may be a name too, as `ada`.
             | ImageError::Ambiguous { .. } => StatusCode::NOT_FOUND,

@@ -22,13 +22,16 @@ mod layers;
 mod list;
 mod making;
 mod manifest;
+mod names;
 mod new_image;
 mod pull;
 mod push;
 mod recovery;
 mod reference;
 mod registry;
+mod relay;
 mod remove;
+mod restriction;
 mod room;
 mod save;
 mod spare;
@@ -38,7 +41,7 @@ mod tests;
 mod tree;
 mod unpack;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,6 +58,7 @@ use self::config::ConfigFile;
 use self::error::Doing;
 use self::layers::{KeyedLocks, Layers};
 use self::manifest::{Descriptor, Document, Manifest};
+use self::names::Names;
 use self::steps::Steps;
 
 pub use self::archive::LoadedImage;
@@ -75,6 +79,7 @@ pub use self::registry::{
     RegistryAuth, redirects,
 };
 pub use self::remove::Removed;
+pub use self::restriction::Restriction;
 pub use self::spare::Spare;
 pub use self::steps::Step;
 pub use self::tree::{Node, Tree, Walk};
@@ -279,11 +284,21 @@ impl ImageStore {
     }
 
     /// Names an image whose blobs were stored one by one. `digest` is that of its manifest or index. Fails if a blob is
-    /// missing, or if the name has another digest. The tag of a name with a digest is used only if no other image has it.
-    pub async fn commit(&self, name: &str, digest: &str) -> Result<Image> {
+    /// missing, or if the name has another digest. With a restriction, the caller must have received every blob that is not in
+    /// [`Self::stack_blobs`].
+    pub async fn commit(
+        &self,
+        name: &str,
+        digest: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Image> {
         let reference = Reference::parse(name)?;
-        let digest = digest.to_owned();
-        self.change(move |inner| inner.commit(&reference, &digest)).await
+        let names = Names::of(&reference, digest).restricted(restriction);
+        let (digest, wanted) = (digest.to_owned(), names.clone());
+        let image =
+            self.with_inner(move |inner| inner.received(&reference, &digest, &wanted)).await?;
+        self.verify_layers(&image, restriction).await?;
+        self.change(move |inner| inner.record(&image.digest, &names)).await
     }
 
     /// Unpacks an image whose content is here, and gives it its names only then. One that cannot be unpacked takes no name from
@@ -299,8 +314,8 @@ impl ImageStore {
             let Err(error) = unpacked else { return inner.record(&digest, &names) };
             let records = inner.catalog.records();
             if !records.images.iter().any(|known| known.digest == digest) {
-                let Names { tags, digests, .. } = names;
-                inner.remove_content(&Record { digest, id, tags, digests }, &records)?;
+                let record = Record { digest, id, digests: names.digests, ..Record::default() };
+                inner.remove_content(&record, &records)?;
             }
             Err(error)
         })
@@ -327,41 +342,6 @@ impl ImageStore {
             f(inner)
         })
         .await
-    }
-}
-
-/// Names to give to an image.
-#[derive(Clone, Debug, Default)]
-struct Names {
-    tags: BTreeSet<String>,
-    digests: BTreeSet<String>,
-    /// Whether tags stay with the images that have them.
-    spare_others: bool,
-    /// The digest of the index that the tags stand for, if the image is one of several.
-    list: Option<String>,
-}
-
-impl Names {
-    /// The names for a pull or a transfer of this reference: its tag, and its name with `digest`.
-    fn of(reference: &Reference, digest: &str) -> Self {
-        Self {
-            tags: reference.tag.iter().map(|_| reference.familiar()).collect(),
-            digests: [format!("{}@{digest}", reference.familiar_name())].into(),
-            spare_others: reference.digest.is_some(),
-            list: None,
-        }
-    }
-
-    /// Notes that the tags stand for all images of the index with this digest, by which the image is found as well then.
-    fn of_list(&mut self, digest: String) {
-        let name =
-            |tag: &String| tag.rsplit_once(':').map_or(tag.clone(), |(name, _)| name.to_owned());
-        self.digests.extend(self.tags.iter().map(|tag| format!("{}@{digest}", name(tag))));
-        self.list = Some(digest);
-    }
-
-    fn any(&self) -> String {
-        self.tags.first().or(self.digests.first()).cloned().unwrap_or_default()
     }
 }
 
@@ -399,9 +379,8 @@ impl Inner {
         Ok(needed)
     }
 
-    /// The caller must hold `changes`.
-    fn commit(&self, reference: &Reference, digest: &str) -> Result<Image> {
-        let names = Names::of(reference, digest);
+    /// Returns the image with this manifest or index, after checking that it is complete and matches the reference.
+    fn received(&self, reference: &Reference, digest: &str, names: &Names) -> Result<Image> {
         digest::hex_of(digest)?;
         if !self.blobs.has(digest) {
             return Err(ImageError::MissingBlob { image: names.any(), digest: digest.to_owned() });
@@ -412,7 +391,7 @@ impl Inner {
         {
             blobs::verify(&format!("the manifest of {reference}"), pinned, &resolved.digest)?;
         }
-        self.record(&resolved.digest, &names)
+        self.complete(&resolved.digest, names)
     }
 
     fn image(&self, record: &Record) -> Result<Image> {
@@ -442,8 +421,7 @@ impl Inner {
             return Err(ImageError::Invalid(text));
         }
         let (digest, id) = (digest.to_owned(), manifest.config.digest);
-        let (tags, digests) = (BTreeSet::new(), BTreeSet::new());
-        self.image(&Record { digest, id, tags, digests })
+        self.image(&Record { digest, id, ..Record::default() })
     }
 
     /// Records an image. Fails if a blob is missing. The caller must hold `changes`.
@@ -451,13 +429,13 @@ impl Inner {
         let id = self.complete(digest, names)?.id;
         let before = self.catalog.records();
         let mut records = before.as_ref().clone();
-        let taken = |tag: &String| records.find_tag(tag).is_some_and(|it| it.digest != digest);
-        let tags = names.tags.iter().filter(|tag| !names.spare_others || !taken(tag));
         let record = Record {
             digest: digest.to_owned(),
             id,
-            tags: tags.cloned().collect(),
+            tags: names.tags.clone(),
             digests: names.digests.clone(),
+            stacks: names.stack.iter().cloned().collect(),
+            ..Record::default()
         };
         let tags = record.tags.clone();
         let known = records.add(record).clone();

@@ -22,6 +22,7 @@ pub(crate) mod examine_networks;
 pub mod figures;
 mod filter;
 pub(crate) mod guests;
+pub(crate) mod image_authorization;
 mod network;
 mod node;
 mod operator;

@@ -108,7 +108,8 @@ async fn users_containers(host: &Arc<Host>) -> Result<Containers> {
 }
 
 fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
-    let images = ImageService::new(host.engine.clone(), fetcher_of(membership));
+    let images =
+        ImageService::new(host.engine.clone(), fetcher_of(membership), host.session.subscribe());
     let engine = EngineService::for_users(host.docker.clone(), host.session.subscribe());
     let mut routes = Routes::builder();
     routes

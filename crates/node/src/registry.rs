@@ -17,11 +17,11 @@ fn find(session: &SessionState, host: &str) -> Option<KnownRegistry> {
     let registry = session.message.as_ref()?.registry.as_ref()?;
     let known = registry.hosts.iter().find(|known| *known == host)?;
     let (_, port) = known.rsplit_once(':')?;
-    let auth = registry.auth.as_ref()?;
+    let auth = registry.auth.as_ref();
     Some(KnownRegistry {
         address: format!("{}:{port}", Ipv4Addr::LOCALHOST),
         certificate: registry.certificate_pem.clone().into_bytes(),
-        auth: RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)?,
+        auth: auth.and_then(|it| RegistryAuth::new(&it.username, &it.password, &it.identity_token)),
     })
 }
 

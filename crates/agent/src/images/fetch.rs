@@ -3,39 +3,40 @@
 //! Nodes that send slowly are asked once more when the registry has failed.
 
 use std::collections::HashMap;
-use std::io;
-use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::TryStreamExt;
 use parking_lot::Mutex;
 use swarm_api::peer_client::PeerClient;
-use swarm_api::{BlobChunk, FetchBlobRequest, FindImageRequest, PeerAssignment, RegistryAuth};
+use swarm_api::{FindImageRequest, PeerAssignment, RegistryAuth, Task, stack};
 use swarm_ca::Credentials;
-use swarm_engine::image::{Image, ImageError, ImageStore, PullOptions, PullProgress, PullStep};
+use swarm_engine::image::{Image, ImageError, ImageStore, PullOptions, Restriction};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tokio_util::io::StreamReader;
-use tonic::transport::Channel;
 
 use crate::assignment::Assignments;
-use crate::images::credentials;
+use crate::images::{credentials, restriction};
+use crate::session_state::SessionState;
 
 mod pace;
 pub mod progress;
+mod transfer;
 
 use pace::Pace;
 use progress::Progress;
+use transfer::{Transfer, TransferError};
 
-/// After this time without an answer, the next node is asked for an image.
-const FIND_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time between two looks at how much another node has sent.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Rounds in which blobs are fetched that the ones before refer to: index, manifest, layers. An image that needs more is invalid.
-const ROUNDS_MAX: usize = 4;
+/// Timeout for a response of a worker, after which the next node is tried.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for a response of a manager, which may have to wait for an election or for the cluster registry.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The image of a task.
+struct Wanted<'a> {
+    reference: &'a str,
+    task_id: &'a str,
+    restriction: Option<Restriction>,
+}
 
 /// Why an image could not be fetched. The text becomes the task's error.
 #[derive(Debug, thiserror::Error)]
@@ -48,8 +49,37 @@ pub enum FetchError {
          then give --with-registry-auth when the service or stack is made or updated"
     )]
     Unauthorized { registry: ImageError, host: String },
+    /// Workers get the images of the cluster registry through the managers.
+    #[error("cannot pull {0}: the cluster registry does not have it, or no manager reaches it")]
+    NotRelayed(String),
+    /// An operator selected the image. The cluster may hold a copy that the task is not allowed to use.
+    #[error(
+        "{registry}; no node has a copy that an operator of this stack is allowed to use (see \
+         'swarmctl client create --image' and --with-registry-auth)"
+    )]
+    Restricted { registry: ImageError },
     #[error(transparent)]
     Store(#[from] ImageError),
+}
+
+impl FetchError {
+    /// Returns the error for an image that neither its registry nor another node supplied.
+    fn new(registry: ImageError, wanted: &Wanted<'_>) -> Self {
+        let restriction = wanted.restriction.as_ref();
+        match &registry {
+            ImageError::ManagersOnly { reference, .. }
+                if restriction.is_none_or(|restriction| restriction.repository_allowed) =>
+            {
+                Self::NotRelayed(reference.clone())
+            }
+            _ if restriction.is_some() => Self::Restricted { registry },
+            ImageError::Unauthorized { registry: host, .. } => {
+                let host = host.clone();
+                Self::Unauthorized { registry, host }
+            }
+            _ => Self::NotFound { registry },
+        }
+    }
 }
 
 /// Fetches images. Clones share the locks.
@@ -58,7 +88,7 @@ pub struct Fetcher {
     images: ImageStore,
     credentials: Credentials,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    managers: watch::Receiver<Vec<String>>,
+    session: watch::Receiver<SessionState>,
     /// One for each reference that is being fetched: a hundred tasks with the same image share one fetch.
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
 }
@@ -68,81 +98,95 @@ impl Fetcher {
         images: ImageStore,
         credentials: Credentials,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
-        managers: watch::Receiver<Vec<String>>,
+        session: watch::Receiver<SessionState>,
     ) -> Self {
-        Self { images, credentials, assignments, managers, locks: Arc::default() }
+        Self { images, credentials, assignments, session, locks: Arc::default() }
     }
 
-    /// Returns the image, and fetches it first if it is not here. `auth` is for the image's registry. `progress` gets messages.
+    /// Fetches the task's image unless it is already here, and returns the reference to create the container from. `auth` is for
+    /// the image's registry. `progress` receives status messages.
     pub async fn ensure(
         &self,
-        reference: &str,
+        task: &Task,
+        auth: Option<&RegistryAuth>,
+        progress: &watch::Sender<String>,
+    ) -> Result<String, FetchError> {
+        let reference = task.container().map_or("", |container| &container.image);
+        let stack = stack::of(task.service_annotations.as_ref());
+        let restriction = restriction::of(task.image_access(), stack);
+        let wanted = Wanted { reference, task_id: &task.id, restriction };
+        let image = self.get_or_fetch(&wanted, auth, progress).await?;
+        if wanted.restriction.is_none() || reference.contains('@') {
+            return Ok(reference.to_owned());
+        }
+        // A restricted fetch creates no tag, and a local tag of that name may be another image.
+        Ok(format!("{reference}@{}", image.digest))
+    }
+
+    async fn get_or_fetch(
+        &self,
+        wanted: &Wanted<'_>,
         auth: Option<&RegistryAuth>,
         progress: &watch::Sender<String>,
     ) -> Result<Image, FetchError> {
-        if let Some(image) = self.local(reference).await? {
+        if let Some(image) = self.local(wanted).await? {
             return Ok(image);
         }
-        let lock = self.lock_of(reference);
+        let lock = self.lock_of(wanted.reference);
         let _fetching = lock.lock().await;
-        if let Some(image) = self.local(reference).await? {
+        if let Some(image) = self.local(wanted).await? {
             return Ok(image);
         }
         self.images.check_room()?;
         let progress = Progress::new(progress);
-        let pinned = reference.contains('@');
-        if pinned && let Some(image) = self.ask_peers(reference, Pace::BRISK, &progress).await {
+        let pinned = wanted.reference.contains('@');
+        if pinned && let Some(image) = self.ask_peers(wanted, Pace::BRISK, &progress).await {
             return Ok(image);
         }
-        let auth = credentials::for_image(reference, auth);
-        let options = PullOptions { auth, ..PullOptions::default() };
-        let pulled = self.images.pull(reference, options, |step| progress.note(&step));
+        let auth = credentials::for_image(wanted.reference, auth);
+        let restriction = wanted.restriction.clone();
+        let options = PullOptions { auth, restriction, ..PullOptions::default() };
+        let pulled = self.images.pull(wanted.reference, options, |step| progress.note(&step));
         let registry = match pulled.await {
             Ok(image) => return Ok(image),
-            // Another source would not make room.
+            // Another source would not free disk space.
             Err(error @ ImageError::NoRoom(_)) => return Err(error.into()),
             Err(error) => error,
         };
-        if let Some(image) = self.ask_peers(reference, Pace::PATIENT, &progress).await {
-            return Ok(image);
-        }
-        match &registry {
-            ImageError::Unauthorized { registry: host, .. } => {
-                let host = host.clone();
-                Err(FetchError::Unauthorized { registry, host })
-            }
-            _ => Err(FetchError::NotFound { registry }),
-        }
+        let fetched = self.ask_peers(wanted, Pace::PATIENT, &progress).await;
+        fetched.ok_or_else(|| FetchError::new(registry, wanted))
     }
 
-    /// The digest behind a name, if a node of the cluster has the image.
+    /// Returns the digest behind a name, if a node of the cluster has the image. Other nodes tell this only to managers.
     pub async fn find_digest(&self, reference: &str) -> Option<String> {
-        for peer in &self.sources(reference) {
+        for (peer, _) in self.sources(reference) {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
                 continue;
             };
-            let request = FindImageRequest { reference: reference.to_owned() };
-            let asked = timeout(FIND_TIMEOUT, PeerClient::new(channel).find_image(request)).await;
-            if let Ok(Ok(answer)) = asked
-                && answer.get_ref().found
+            let request = FindImageRequest { reference: reference.into(), task_id: String::new() };
+            let mut client = PeerClient::new(channel);
+            if let Ok(Ok(response)) = timeout(WORKER_TIMEOUT, client.find_image(request)).await
+                && response.get_ref().found
             {
-                return Some(answer.into_inner().manifest_digest);
+                return Some(response.into_inner().manifest_digest);
             }
         }
         None
     }
 
-    /// Nodes to ask. Without a digest only managers are asked, because a worker could answer with any image.
-    fn sources(&self, reference: &str) -> Vec<Arc<PeerAssignment>> {
+    /// Returns the nodes to query, each with its timeout. Only managers resolve tags, because a worker could return any image.
+    fn sources(&self, reference: &str) -> Vec<(Arc<PeerAssignment>, Duration)> {
         let Some(set) = self.assignments.borrow().clone() else { return Vec::new() };
-        let managers = self.managers.borrow();
-        let pinned = reference.contains('@');
-        let trusted = |p: &&Arc<PeerAssignment>| pinned || managers.contains(&p.listen_addr);
-        set.peers.values().filter(|p| p.ready).filter(trusted).cloned().collect()
+        let session = self.session.borrow();
+        let source = |peer: &Arc<PeerAssignment>| match session.is_manager(&peer.id) {
+            true => Some((peer.clone(), MANAGER_TIMEOUT)),
+            false => reference.contains('@').then(|| (peer.clone(), WORKER_TIMEOUT)),
+        };
+        set.peers.values().filter(|peer| peer.ready).filter_map(source).collect()
     }
 
-    async fn local(&self, reference: &str) -> Result<Option<Image>, ImageError> {
-        match self.images.get(reference).await {
+    async fn local(&self, wanted: &Wanted<'_>) -> Result<Option<Image>, ImageError> {
+        match self.images.get_allowed(wanted.reference, wanted.restriction.as_ref()).await {
             Ok(image) => Ok(Some(image)),
             Err(ImageError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
@@ -162,12 +206,13 @@ impl Fetcher {
 
     async fn ask_peers(
         &self,
-        reference: &str,
+        wanted: &Wanted<'_>,
         pace: Pace,
         progress: &Progress<'_>,
     ) -> Option<Image> {
-        for peer in &self.sources(reference) {
-            match self.ask_peer(peer, reference, pace, progress).await {
+        let reference = wanted.reference;
+        for (peer, timeout) in self.sources(reference) {
+            match self.ask_peer((&peer, timeout), wanted, pace, progress).await {
                 Ok(Some(image)) => {
                     tracing::info!(
                         image = %reference, from = %peer.hostname,
@@ -189,78 +234,12 @@ impl Fetcher {
 
     async fn ask_peer(
         &self,
-        peer: &PeerAssignment,
-        reference: &str,
+        (peer, timeout): (&PeerAssignment, Duration),
+        wanted: &Wanted<'_>,
         pace: Pace,
         progress: &Progress<'_>,
-    ) -> Result<Option<Image>, Box<dyn std::error::Error + Send + Sync>> {
-        let channel = self.credentials.peer_channel(&peer.listen_addr, &peer.id)?;
-        let mut client = PeerClient::new(channel);
-        let request = FindImageRequest { reference: reference.to_owned() };
-        let found = timeout(FIND_TIMEOUT, client.find_image(request)).await??.into_inner();
-        if !found.found {
-            return Ok(None);
-        }
-        // The digest in a name may be that of an index, of which the peer's image is one part.
-        let digest = reference.split_once('@').map_or(found.manifest_digest.as_str(), |p| p.1);
-        self.fetch_all(&mut client, digest, pace, progress).await?;
-        Ok(Some(self.images.commit(reference, digest).await?))
-    }
-
-    /// Fetches the manifest, then the blobs that it refers to.
-    async fn fetch_all(
-        &self,
-        client: &mut PeerClient<Channel>,
-        manifest: &str,
-        pace: Pace,
-        progress: &Progress<'_>,
-    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        self.fetch_blob(client, (manifest, 0), pace, progress).await?;
-        for _ in 0..ROUNDS_MAX {
-            let needed = self.images.manifest_blobs(manifest).await?;
-            let mut missing = Vec::new();
-            for blob in needed {
-                if !self.images.has_blob(&blob.0).await {
-                    missing.push(blob);
-                }
-            }
-            if missing.is_empty() {
-                return Ok(());
-            }
-            for (digest, size) in missing {
-                self.fetch_blob(client, (&digest, size), pace, progress).await?;
-            }
-        }
-        Err("its manifest refers to blobs without end".into())
-    }
-
-    /// Fetches a blob with this digest and about so many bytes.
-    async fn fetch_blob(
-        &self,
-        client: &mut PeerClient<Channel>,
-        (digest, total): (&str, u64),
-        pace: Pace,
-        progress: &Progress<'_>,
-    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        if self.images.has_blob(digest).await {
-            return Ok(());
-        }
-        let request = FetchBlobRequest { digest: digest.to_owned(), offset: 0 };
-        let stream = timeout(FIND_TIMEOUT, client.fetch_blob(request)).await??.into_inner();
-        let received = Arc::new(AtomicU64::new(0));
-        let counter = received.clone();
-        let count = move |chunk: &BlobChunk| {
-            counter.fetch_add(chunk.data.len() as u64, Ordering::Relaxed);
-        };
-        let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
-        let chunks = pace.keep(chunks.map_err(io::Error::other));
-        let mut stored = pin!(self.images.put_blob(digest, StreamReader::new(chunks)));
-        loop {
-            if let Ok(stored) = timeout(LOOK_EVERY, stored.as_mut()).await {
-                return Ok(stored?);
-            }
-            let (digest, current) = (digest.to_owned(), received.load(Ordering::Relaxed));
-            progress.note(&PullProgress { digest, step: PullStep::Downloading, current, total });
-        }
+    ) -> Result<Option<Image>, TransferError> {
+        let client = PeerClient::new(self.credentials.peer_channel(&peer.listen_addr, &peer.id)?);
+        Transfer { images: &self.images, client, wanted, timeout, pace, progress }.run().await
     }
 }

@@ -3,19 +3,24 @@
 
 use std::sync::Arc;
 
+use swarm_api::image::ImageRef;
+use swarm_api::image_access::ImageRule;
 use swarm_api::images_server::Images;
 use swarm_api::text;
 use swarm_api::{
-    CheckRegistryAuthRequest, CheckRegistryAuthResponse, GetManifestRequest, GetManifestResponse,
-    JoinImagesRequest, JoinImagesResponse, ListedImage, Platform, ResolveImageRequest,
-    ResolveImageResponse,
+    CheckRegistryAuthRequest, CheckRegistryAuthResponse, ErrorReason, GetManifestRequest,
+    GetManifestResponse, JoinImagesRequest, JoinImagesResponse, ListedImage, Platform,
+    ResolveImageRequest, ResolveImageResponse,
 };
+use swarm_ca::Caller;
 use swarm_engine::Engine;
-use swarm_engine::image::{self, ImageError, Listed};
-use tonic::{Request, Response, Status};
+use swarm_engine::image::{self, ImageError, Listed, Restriction};
+use tokio::sync::watch;
+use tonic::{Code, Request, Response, Status};
 
-use crate::images::credentials;
 use crate::images::fetch::Fetcher;
+use crate::images::{credentials, restriction};
+use crate::session_state::SessionState;
 
 /// Returns the fetcher while the node is in a cluster.
 pub type FetcherSource = Arc<dyn Fn() -> Option<Fetcher> + Send + Sync>;
@@ -24,12 +29,17 @@ pub type FetcherSource = Arc<dyn Fn() -> Option<Fetcher> + Send + Sync>;
 pub struct ImageService {
     engine: Engine,
     fetcher: FetcherSource,
+    session: watch::Receiver<SessionState>,
 }
 
 impl ImageService {
     /// While there is a fetcher, names are also resolved by other nodes.
-    pub fn new(engine: Engine, fetcher: FetcherSource) -> Self {
-        Self { engine, fetcher }
+    pub fn new(
+        engine: Engine,
+        fetcher: FetcherSource,
+        session: watch::Receiver<SessionState>,
+    ) -> Self {
+        Self { engine, fetcher, session }
     }
 }
 
@@ -39,22 +49,23 @@ impl Images for ImageService {
         &self,
         request: Request<ResolveImageRequest>,
     ) -> Result<Response<ResolveImageResponse>, Status> {
-        let ResolveImageRequest { reference, auth } = request.into_inner();
+        let caller = request.extensions().get::<Caller>().cloned();
+        let ResolveImageRequest { reference, auth, local_only } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
-        let parsed = swarm_api::image::ImageRef::parse(&reference)
-            .map_err(|e| Status::invalid_argument(text::error_message(&e)))?;
-        let found = match self.engine.images().distribution(&reference, auth).await {
+        let parsed = parse(&reference)?;
+        let restriction = self.restriction(caller, &reference).await?;
+        let (images, restriction) = (self.engine.images(), restriction.as_ref());
+        let found = match local_only {
+            true => Ok(images.local_distribution(&reference, restriction).await.map_err(status)?),
+            false => images.distribution(&reference, auth, restriction).await,
+        };
+        let found = match found {
             Ok(found) => found,
-            Err(error) => match self.digest_from_peers(&reference).await {
-                Some(digest) => {
-                    let pinned = parsed.pinned(&digest).familiar();
-                    return Ok(Response::new(ResolveImageResponse {
-                        pinned,
-                        ..Default::default()
-                    }));
-                }
-                None => return Err(status(error)),
-            },
+            Err(error) => {
+                let digest = self.resolve_in_cluster(&reference, restriction, error).await?;
+                let pinned = parsed.pinned(&digest).familiar();
+                return Ok(Response::new(ResolveImageResponse { pinned, ..Default::default() }));
+            }
         };
         let platform = |platform: image::Platform| Platform {
             architecture: platform.architecture,
@@ -94,9 +105,12 @@ impl Images for ImageService {
         &self,
         request: Request<GetManifestRequest>,
     ) -> Result<Response<GetManifestResponse>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned();
         let GetManifestRequest { reference, auth } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
-        let document = self.engine.images().manifest_document(&reference, auth).await;
+        let restriction = self.restriction(caller, &reference).await?;
+        let images = self.engine.images();
+        let document = images.manifest_document(&reference, auth, restriction.as_ref()).await;
         Ok(Response::new(GetManifestResponse { document: document.map_err(status)? }))
     }
 }
@@ -106,9 +120,62 @@ fn listed(image: ListedImage) -> Listed {
     Listed { image, os, architecture, variant }
 }
 
+fn parse(reference: &str) -> Result<ImageRef, Status> {
+    ImageRef::parse(reference)
+        .map_err(|error| Status::invalid_argument(text::error_message(&error)))
+}
+
 impl ImageService {
-    async fn digest_from_peers(&self, reference: &str) -> Option<String> {
-        (self.fetcher)()?.find_digest(reference).await
+    /// Returns the restriction that tasks with this image would have if the caller selected it.
+    async fn restriction(
+        &self,
+        caller: Option<Caller>,
+        reference: &str,
+    ) -> Result<Option<Restriction>, Status> {
+        let Some(Caller::Client { client_id }) = caller else { return Ok(None) };
+        let message = self.session.borrow().message.clone().unwrap_or_default();
+        let client = message.api_clients.iter().find(|client| client.id == client_id);
+        let client = client.ok_or_else(|| Status::permission_denied("unknown client"))?;
+        let stacks = message.api_clients.iter().flat_map(|client| &client.stacks);
+        let rule = ImageRule {
+            registry_hosts: message.registry.as_ref().map_or(&[], |registry| &registry.hosts),
+            stacks: stacks.map(String::as_str).collect(),
+        };
+        let access = rule.access(client, &parse(reference)?);
+        // The request names no stack. Prefer one that already has the image.
+        for stack in &client.stacks {
+            let restriction = restriction::of(access, stack);
+            if self.engine.images().get_allowed(reference, restriction.as_ref()).await.is_ok() {
+                return Ok(restriction);
+            }
+        }
+        Ok(restriction::of(access, client.stacks.first().map_or("", String::as_str)))
+    }
+
+    /// Resolves a name on other nodes after this node and the registry have failed with `error`.
+    async fn resolve_in_cluster(
+        &self,
+        reference: &str,
+        restriction: Option<&Restriction>,
+        error: ImageError,
+    ) -> Result<String, Status> {
+        let is_here = restriction.is_some() && self.engine.images().get(reference).await.is_ok();
+        let elsewhere = match (self.fetcher)().filter(|_| !is_here) {
+            Some(fetcher) => fetcher.find_digest(reference).await,
+            None => None,
+        };
+        match elsewhere {
+            Some(digest) if restriction.is_none_or(|it| it.repository_allowed) => Ok(digest),
+            None if !is_here => Err(status(error)),
+            _ => {
+                let mut text = format!(
+                    "operators are not allowed to use the cluster's copy of image {reference} \
+                     unless an admin allows its repository with 'client create --image'; {error}"
+                );
+                text::shorten(&mut text, text::MESSAGE_MAX);
+                Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, text, ""))
+            }
+        }
     }
 }
 
@@ -131,9 +198,9 @@ pub(crate) fn status(error: ImageError) -> Status {
         ImageError::Conflict { .. } | ImageError::Untrusted { .. } => {
             Status::failed_precondition(text)
         }
-        ImageError::Unauthorized { .. } | ImageError::Login { .. } => {
-            Status::permission_denied(text)
-        }
+        ImageError::Unauthorized { .. }
+        | ImageError::ManagersOnly { .. }
+        | ImageError::Login { .. } => Status::permission_denied(text),
         ImageError::NoRoom(_) => Status::resource_exhausted(text),
         _ => Status::internal(text),
     }

@@ -114,15 +114,14 @@ struct ContainerController {
 #[tonic::async_trait]
 impl Controller for ContainerController {
     async fn prepare(&self) -> Result<(), StepError> {
-        let container = self.container_spec()?;
         let set = self.node.assignments.borrow().clone().unwrap_or_default();
         let auth = set.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
-        let fetched = self.node.fetcher.ensure(&container.image, auth, &self.progress).await;
-        fetched.map_err(|error| match error {
+        let fetched = self.node.fetcher.ensure(&self.task, auth, &self.progress).await;
+        let image = fetched.map_err(|error| match error {
             FetchError::Store(ImageError::NoRoom(lack)) => self.no_room(&lack),
             other => fatal(other),
         })?;
-        self.create_container().await
+        self.create_container(&image).await
     }
 
     async fn resume(&self) -> Result<(), StepError> {

@@ -27,6 +27,9 @@ pub struct CreateFlags {
     /// Stack that an operator is for; repeatable (default: all)
     #[arg(long, value_name = "STACK")]
     stack: Vec<String>,
+    /// Additional repository that an operator may run, as NAME or PREFIX*; repeatable
+    #[arg(long, value_name = "PATTERN")]
+    image: Vec<String>,
     /// How long its certificate lasts, such as 30d or 12h
     #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = life)]
     expires: Duration,
@@ -66,6 +69,7 @@ impl CreateFlags {
             life: Some(to_proto(self.expires)),
             csr_der,
             stacks: self.stack,
+            images: self.image,
         };
         let made = ask!(client, create_api_client, request)?;
         let files =

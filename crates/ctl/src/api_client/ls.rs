@@ -20,6 +20,7 @@ const COLUMNS: &[Column] = &[
     ("NAME", "Name"),
     ("ROLE", "Role"),
     ("STACKS", "Stacks"),
+    ("IMAGES", "Images"),
     ("CREATED", "CreatedAt"),
     ("EXPIRES", "ExpiresAt"),
 ];
@@ -48,6 +49,7 @@ fn row(client: &ApiClient, now: SystemTime) -> Value {
         "Name": client.name,
         "Role": client.role().word(),
         "Stacks": client.stacks.join(","),
+        "Images": client.images.join(","),
         "CreatedAt": ago(client.created_at.as_ref(), now),
         "ExpiresAt": end(client, now),
     })

@@ -130,7 +130,7 @@ impl CreateFlags {
                 // As for a service: an image that was built on a node is nowhere else.
                 let is_here = self.platform.is_empty()
                     && match image::holder(client, name).await {
-                        Some(other) => image::copy(&other, &engine, name).await?,
+                        Some(other) => image::copy(&other, &engine, name, true).await?,
                         None => false,
                     };
                 if !is_here {

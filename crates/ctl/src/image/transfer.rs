@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use serde_json::json;
 use swarm_api::image::ImageRef;
-use swarm_api::{ListNodesRequest, RegistryAuth};
+use swarm_api::{ListNodesRequest, NodeRole, RegistryAuth};
 use tokio::time::timeout;
 
 use crate::client::{Client, ask};
@@ -63,7 +63,8 @@ fn with_login(path: String, auth: Option<RegistryAuth>) -> hyper::http::request:
     Request::post(path).header(HOST, "node").header("X-Registry-Auth", login)
 }
 
-/// The engine that has an image: this node's, or else that of another node which answers soon.
+/// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not queried, because a worker
+/// could return any image under this name.
 pub async fn holder(client: &Client, image: &str) -> Option<Engine> {
     let has = |engine: Engine| async move {
         let shown = engine.get(path(&["images", image, "json"], &[])).await;
@@ -73,7 +74,8 @@ pub async fn holder(client: &Client, image: &str) -> Option<Engine> {
         return Some(here);
     }
     // A node that is no manager knows no others.
-    let nodes = ask!(client, list_nodes, ListNodesRequest::default()).ok()?.nodes;
+    let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
+    let nodes = ask!(client, list_nodes, request).ok()?.nodes;
     let ready = nodes.iter().filter(|node| node.is_ready());
     let asked = ready.map(|node| has(Engine::of(client, Some(&node.id))));
     let mut answers = stream::iter(asked).buffer_unordered(AT_ONCE);
@@ -88,14 +90,16 @@ pub async fn holder(client: &Client, image: &str) -> Option<Engine> {
     timeout(ANSWER, first).await.ok().flatten()
 }
 
-/// Copies an image from one node to another. False if the first does not have it.
-pub async fn copy(from: &Engine, to: &Engine, image: &str) -> Result<bool> {
+/// Copies an image from one node to another. False if the first does not have it. The source decides which tags its archive has,
+/// so `with_tags` must be false unless it is trusted.
+pub async fn copy(from: &Engine, to: &Engine, image: &str, with_tags: bool) -> Result<bool> {
     let archive = match from.ask(Method::GET, path(&["images", "get"], &[("names", image)])).await {
         Ok(archive) => archive.into_body().into_data_stream(),
         Err(error) if is_refused(&error, StatusCode::NOT_FOUND) => return Ok(false),
         Err(error) => return Err(error),
     };
-    let request = Request::post(path(&["images", "load"], &[("quiet", "1")])).header(HOST, "node");
+    let query = [("quiet", "1"), ("untagged", if with_tags { "0" } else { "1" })];
+    let request = Request::post(path(&["images", "load"], &query)).header(HOST, "node");
     let request = request.header(CONTENT_TYPE, "application/x-tar");
     let body = pieces(archive.map_err(std::io::Error::other));
     follow(to.send(request.body(body)?).await?, Show::Nowhere).await?;

@@ -1,4 +1,4 @@
-//! `swarmctl registry create`: an ordinary service, a certificate and a login, of which every node is told.
+//! `swarmctl registry create`: an ordinary service, a certificate and a login. Only managers receive the login.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -29,8 +29,10 @@ const PORT: u16 = 5000;
 const CONFIG: &str = "registry.yml";
 const CERTIFICATE: &str = "registry.pem";
 const USERS: &str = "registry.users";
-/// Who may use it. There is one login, as all nodes may do the same.
+/// The registry's only user. Managers and admins have its password; workers do not.
 const USER: &str = "swarm";
+/// The node that runs the registry can replace any image in it, so that is a manager by default.
+const DEFAULT_CONSTRAINT: &str = "node.role==manager";
 /// The least that there is: the password is random, so that nobody can guess it, and it is checked with each request.
 const HASH_COST: u32 = 4;
 /// The registry answers soon after its start.
@@ -50,6 +52,9 @@ pub struct CreateFlags {
     /// Image of the registry (default: one made here of Debian's package)
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
+    /// Placement constraint; repeatable. The node that runs the registry controls all images in it
+    #[arg(long, value_name = "CONSTRAINT", default_value = DEFAULT_CONSTRAINT)]
+    constraint: Vec<String>,
     /// Port on all nodes
     #[arg(long, default_value_t = PORT)]
     port: u16,
@@ -141,7 +146,9 @@ impl CreateFlags {
         };
         let secret = |file| format!("source={file},target={file},mode=0400");
         let config = format!("/run/secrets/{CONFIG}");
-        service::spec_of(&[
+        let constraints = self.constraint.iter().flat_map(|rule| ["--constraint", rule.as_str()]);
+        let constraints: Vec<&str> = constraints.collect();
+        let flags = [
             "--name",
             NAME,
             "--label",
@@ -161,7 +168,8 @@ impl CreateFlags {
             image,
             "serve",
             &config,
-        ])
+        ];
+        service::spec_of(&[&constraints[..], &flags].concat())
     }
 }
 
@@ -180,7 +188,7 @@ async fn make(
         };
         ask!(client, create_secret, CreateSecretRequest { spec: Some(spec) })?;
     }
-    image::pin(client, spec).await;
+    image::pin(client, spec).await?;
     let request = CreateServiceRequest { spec: Some(spec.clone()), registry_auth: None };
     let made = ask!(client, create_service, request)?;
     service::say_warnings(&made.warnings);

@@ -21,7 +21,7 @@ const SCRIPTS: [(&str, &str); 2] = [
 
 /// Has the connected node have the image, and gives its name.
 pub async fn make_image(client: &Client) -> Result<&'static str> {
-    if service::image::look_up(client, IMAGE).await.is_some() {
+    if service::image::look_up_local(client, IMAGE).await.is_some() {
         return Ok(IMAGE);
     }
     output::note("Making an image of Debian's docker-registry");

@@ -197,7 +197,7 @@ impl CreateFlags {
         let mut spec = self.spec()?;
         self.shared.say_ignored()?;
         let image = image::image_of(&mut spec).clone();
-        let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await;
+        let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
         let name = spec.annotations.clone().unwrap_or_default().name;
         let registry_auth =
             if self.shared.with_registry_auth { registry::auth_for(&image).await? } else { None };

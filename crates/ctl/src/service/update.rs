@@ -301,7 +301,9 @@ impl UpdateFlags {
         self.shared.say_ignored()?;
         let networks = Networks::resolve(client, &self.lists).await?;
         let pinned = match &self.image {
-            Some(image) if !self.shared.no_resolve_image => image::look_up(client, image).await,
+            Some(image) if !self.shared.no_resolve_image => {
+                image::look_up_for(client, &self.service, image).await?
+            }
             _ => None,
         };
         let change = |spec: &mut ServiceSpec| {

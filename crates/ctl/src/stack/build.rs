@@ -11,7 +11,7 @@ use crate::engine::steps::Show;
 use crate::image::{BuildFlags, push};
 use crate::output;
 use crate::registry::Place;
-use crate::service::image::{image_of, look_up};
+use crate::service::image::{image_of, look_up_local};
 
 /// Builds what the file says how to build, and writes the results into `specs`, which are in the order of the stack.
 pub async fn images(
@@ -35,7 +35,7 @@ pub async fn images(
         if let Some(place) = &place {
             push(&Engine::of(client, None), place, show).await?;
         }
-        let built = look_up(client, &name).await;
+        let built = look_up_local(client, &name).await;
         built.with_context(|| format!("{name} was built, and is not there"))?.write(spec);
         // The next deployment compares it with what it has built itself.
         let pinned = image_of(spec).clone();

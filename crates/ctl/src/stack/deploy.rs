@@ -98,7 +98,7 @@ impl DeployFlags {
         }
         Images { client, mode: self.resolve_image, found: BTreeMap::new() }
             .pin_all(&mut specs, &existing)
-            .await;
+            .await?;
         let all = changes::all(&plan, &specs, &existing, &unchanged);
         unchanged = dry_run::unchanged_services(client, all).await?;
         if self.dry_run {
@@ -222,23 +222,25 @@ struct Images<'a> {
 }
 
 impl Images<'_> {
-    async fn pin_all(&mut self, specs: &mut [ServiceSpec], existing: &Existing) {
+    async fn pin_all(&mut self, specs: &mut [ServiceSpec], existing: &Existing) -> Result<()> {
         for spec in specs {
             let before = unchanged_image(spec, existing);
-            self.pin(spec, before).await;
+            self.pin(spec, before).await?;
         }
+        Ok(())
     }
 
     /// Pins the image. `before` is the service's present digest if its file still names the same image: it stays if the
-    /// registry cannot be reached.
-    async fn pin(&mut self, spec: &mut ServiceSpec, before: Option<Pinned>) {
+    /// registry cannot be reached, or if this client is not allowed to select the image.
+    async fn pin(&mut self, spec: &mut ServiceSpec, before: Option<Pinned>) -> Result<()> {
         let look = match self.mode {
             ResolveImage::Always => true,
             ResolveImage::Changed => before.is_none(),
             ResolveImage::Never => false,
         };
         let image = image_of(spec).clone();
-        let found = if look { self.look_up(&image).await } else { None };
+        let found = if look { self.look_up(&image).await } else { Ok(None) };
+        let found = if before.is_some() { found.unwrap_or_default() } else { found? };
         match found.or(before) {
             Some(pinned) => pinned.write(spec),
             None => {
@@ -248,15 +250,16 @@ impl Images<'_> {
                 image::tag(spec);
             }
         }
+        Ok(())
     }
 
-    async fn look_up(&mut self, image: &str) -> Option<Pinned> {
+    async fn look_up(&mut self, image: &str) -> Result<Option<Pinned>> {
         if let Some(known) = self.found.get(image) {
-            return known.clone();
+            return Ok(known.clone());
         }
-        let found = image::look_up(self.client, image).await;
+        let found = image::look_up(self.client, image).await?;
         self.found.insert(image.to_owned(), found.clone());
-        found
+        Ok(found)
     }
 }
 

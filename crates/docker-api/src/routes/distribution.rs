@@ -26,7 +26,7 @@ async fn inspect(
     let missing = || Error::not_found("page not found");
     let reference = path.strip_suffix("/json").ok_or_else(missing)?.to_owned();
     let auth = registry_auth::of(&headers, &reference)?;
-    let request = ResolveImageRequest { reference, auth };
+    let request = ResolveImageRequest { reference, auth, local_only: false };
     let found = api.client().images().resolve_image(request).await?.into_inner();
     let digest = found.pinned.split_once('@').map_or("", |(_, digest)| digest);
     let platform = |p: &Platform| json!({"architecture": p.architecture, "os": p.os});

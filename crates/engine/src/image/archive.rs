@@ -55,17 +55,27 @@ pub struct LoadedImage {
 impl ImageStore {
     /// Loads every image of an archive, which may be compressed in any usual way.
     pub async fn load(&self, archive: impl Read + Send + 'static) -> Result<Vec<LoadedImage>> {
-        let inner = self.inner.clone();
-        let contents = super::blocking(move || Contents::read(&inner, archive)).await?;
-        self.change(move |inner| contents.load(inner)).await
+        self.load_archive(archive, true).await
     }
 
-    /// Does the same as [`Self::load`] with an asynchronous stream.
+    async fn load_archive(
+        &self,
+        archive: impl Read + Send + 'static,
+        with_names: bool,
+    ) -> Result<Vec<LoadedImage>> {
+        let inner = self.inner.clone();
+        let contents = super::blocking(move || Contents::read(&inner, archive)).await?;
+        self.change(move |inner| contents.load(inner, with_names)).await
+    }
+
+    /// Does the same as [`Self::load`] with an asynchronous stream. Unless `with_names` is set, the names in the archive are
+    /// ignored, so that an untrusted archive cannot replace a tag.
     pub async fn load_stream(
         &self,
         archive: impl AsyncRead + Send + Unpin + 'static,
+        with_names: bool,
     ) -> Result<Vec<LoadedImage>> {
-        self.load(SyncIoBridge::new(archive)).await
+        self.load_archive(SyncIoBridge::new(archive), with_names).await
     }
 }
 
@@ -126,7 +136,7 @@ impl Contents {
     }
 
     /// The caller must hold the store's `changes` lock.
-    fn load(mut self, inner: &Inner) -> Result<Vec<LoadedImage>> {
+    fn load(mut self, inner: &Inner, with_names: bool) -> Result<Vec<LoadedImage>> {
         let images = if self.documents.contains_key("index.json") {
             layout::images(&mut self, inner)?
         } else if self.documents.contains_key("manifest.json") {
@@ -140,6 +150,7 @@ impl Contents {
         };
         let mut loaded = Vec::new();
         for (digest, names) in images {
+            let names = if with_names { names } else { Names::default() };
             check_count("the number of names of an image", names.tags.len())?;
             let image = inner.record(&digest, &names)?;
             let one = |reference| LoadedImage {

@@ -129,12 +129,9 @@ impl Blobs {
         Ok((staged.digest, staged.size))
     }
 
-    /// Stores a stream that must have the digest `expected`.
+    /// Stores a stream that must have the digest `expected`. The stream is verified even if the blob is already stored.
     pub(super) fn put(&self, expected: &str, reader: impl Read) -> Result<()> {
         digest::hex_of(expected)?;
-        if self.has(expected) {
-            return Ok(());
-        }
         let staged = self.stage(reader, &format!("blob {expected}"))?;
         verify(&format!("the content received as blob {expected}"), expected, &staged.digest)?;
         self.keep(staged).map(drop)

@@ -17,8 +17,12 @@ use super::error::{Doing, ImageError, Result};
 use super::json::json;
 use super::reference::Reference;
 
+/// Minimum length of an id prefix that selects an untagged image which an operator supplied. An operator could otherwise search
+/// for an id that begins with a name such as `db`.
+const MIN_UNTRUSTED_PREFIX: usize = 12;
+
 /// One image and its names.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     /// Digest of the manifest.
     pub digest: String,
@@ -30,6 +34,12 @@ pub(super) struct Record {
     /// Familiar `name@digest`s it was pulled as. The digest may be that of an index.
     #[serde(default)]
     pub digests: BTreeSet<String>,
+    /// Repositories in which it had a tag that has since moved to another image. Services remain pinned to such images.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_repositories: BTreeSet<String>,
+    /// Stacks whose restricted tasks have received its complete content from a source that they may use.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stacks: BTreeSet<String>,
 }
 
 impl Record {
@@ -38,8 +48,9 @@ impl Record {
         self.digests.iter().filter_map(|name| name.split_once('@')).map(|(_, digest)| digest)
     }
 
-    fn has_digest(&self, digest: &str) -> bool {
-        self.digest == digest || self.id == digest || self.pinned().any(|pinned| pinned == digest)
+    /// Returns whether this is the digest of its manifest, or of an index that it was pulled through.
+    pub(super) fn has_digest(&self, digest: &str) -> bool {
+        self.digest == digest || self.pinned().any(|pinned| pinned == digest)
     }
 }
 
@@ -68,7 +79,7 @@ impl Records {
     pub(super) fn find(&self, text: &str) -> Result<&Record> {
         let not_found = || ImageError::NotFound(text.to_owned());
         if text.starts_with("sha256:") {
-            let exact = self.images.iter().find(|image| image.has_digest(text));
+            let exact = self.images.iter().find(|image| image.id == text || image.has_digest(text));
             return exact.map_or_else(|| self.find_prefix(text), Ok);
         }
         match Reference::parse(text) {
@@ -91,7 +102,11 @@ impl Records {
     fn find_prefix(&self, text: &str) -> Result<&Record> {
         let prefix = text.strip_prefix("sha256:").unwrap_or(text);
         let begins = |digest: &str| digest::hex_of(digest).is_ok_and(|hex| hex.starts_with(prefix));
-        let fits = |image: &&Record| begins(&image.id) || begins(&image.digest);
+        let is_short = text.len() < MIN_UNTRUSTED_PREFIX && prefix == text;
+        let fits = |image: &&Record| {
+            let is_untrusted = image.tags.is_empty() && !image.stacks.is_empty();
+            !(is_short && is_untrusted) && (begins(&image.id) || begins(&image.digest))
+        };
         let usable = !prefix.is_empty() && digest::is_hex(prefix);
         let mut found = self.images.iter().filter(fits).filter(|_| usable);
         let first = found.next().ok_or_else(|| ImageError::NotFound(text.to_owned()))?;
@@ -110,6 +125,9 @@ impl Records {
     /// names.
     pub(super) fn add(&mut self, mut new: Record) -> &Record {
         for image in &mut self.images {
+            let moved = image.tags.intersection(&new.tags).filter(|_| image.digest != new.digest);
+            let moved: Vec<String> = moved.map(|tag| repository(tag).to_owned()).collect();
+            image.former_repositories.extend(moved);
             image.tags.retain(|tag| !new.tags.contains(tag));
         }
         self.lists.retain(|tag, _| !new.tags.contains(tag));
@@ -118,6 +136,8 @@ impl Records {
         if let Some(known) = self.images.get_mut(at) {
             new.tags.append(&mut known.tags);
             new.digests.append(&mut known.digests);
+            new.former_repositories.append(&mut known.former_repositories);
+            new.stacks.append(&mut known.stacks);
             *known = new;
         } else {
             self.images.push(new);
@@ -184,8 +204,19 @@ mod tests {
             digest: digest::of_bytes(format!("m{seed}").as_bytes()),
             id: digest::of_bytes(format!("c{seed}").as_bytes()),
             tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
-            digests: BTreeSet::new(),
+            ..Record::default()
         }
+    }
+
+    #[test]
+    fn image_supplied_by_an_operator_does_not_match_a_short_name() {
+        let id = format!("sha256:db{}", "0".repeat(62));
+        let mut records = Records::default();
+        records.add(Record { id: id.clone(), stacks: ["shop".into()].into(), ..record("1", &[]) });
+        assert!(matches!(records.find("db"), Err(ImageError::NotFound(_))));
+        // A configuration blob must not stand in for the manifest with the same digest.
+        assert!(matches!(records.find(&format!("app@{id}")), Err(ImageError::NotFound(_))));
+        assert_eq!(records.find("db0000000000").unwrap().id, id);
     }
 
     #[test]

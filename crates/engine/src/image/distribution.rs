@@ -3,13 +3,14 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::catalog::{Records, repository};
 use super::config::ConfigFile;
 use super::error::{ImageError, Result};
 use super::json::MAX_JSON;
 use super::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST, Platform};
 use super::reference::Reference;
 use super::registry::{Registry, RegistryAuth};
-use super::{ImageStore, digest};
+use super::{ImageStore, Restriction, digest};
 
 /// The manifest or index that a name refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,27 +24,53 @@ pub struct Distribution {
 }
 
 impl ImageStore {
-    /// Looks the name up among the images of this node, and then in its registry.
+    /// Resolves a name at its registry, and among the images of this node if that fails.
+    ///
+    /// The order is reversed for a digest, and for a name without a registry host that was built, loaded or tagged on this node:
+    /// an unrelated repository of Docker Hub must not replace such an image.
     pub async fn distribution(
         &self,
         name: &str,
         auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
     ) -> Result<Distribution> {
-        match self.get(name).await {
-            Ok(image) => {
-                let bytes = self.document(name).await?;
-                let (document, digest) = (Document::parse(&bytes)?, digest::of_bytes(&bytes));
-                let found = Distribution::new(&document, digest, bytes.len());
-                let platforms = match document {
-                    Document::Manifest(_) => vec![image.platform],
-                    Document::Index(_) => found.platforms.clone(),
-                };
-                return Ok(Distribution { platforms, ..found });
+        let local = match self.local_distribution(name, restriction).await {
+            Err(ImageError::NotFound(_)) => None,
+            found => Some(found?),
+        };
+        match local {
+            Some(local) if !self.inner.catalog.records().tracks_registry(name) => Ok(local),
+            local => {
+                let remote = self.registry_distribution(name, auth, restriction).await;
+                remote.or_else(|error| local.ok_or(error))
             }
-            Err(ImageError::NotFound(_)) => {}
-            Err(error) => return Err(error),
         }
-        let (registry, bytes, digest) = self.document_there(name, auth).await?;
+    }
+
+    /// Resolves a name among the images of this node.
+    pub async fn local_distribution(
+        &self,
+        name: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Distribution> {
+        let image = self.get_allowed(name, restriction).await?;
+        let bytes = self.document(name).await?;
+        let (document, digest) = (Document::parse(&bytes)?, digest::of_bytes(&bytes));
+        let found = Distribution::new(&document, digest, bytes.len());
+        let platforms = match document {
+            Document::Manifest(_) => vec![image.platform],
+            Document::Index(_) => found.platforms.clone(),
+        };
+        Ok(Distribution { platforms, ..found })
+    }
+
+    async fn registry_distribution(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
+    ) -> Result<Distribution> {
+        let (registry, bytes, digest) = self.document_there(name, auth, restriction).await?;
         let document = Document::parse(&bytes)?;
         let mut found = Distribution::new(&document, digest, bytes.len());
         if let Document::Manifest(manifest) = &document {
@@ -63,15 +90,17 @@ impl ImageStore {
         &self,
         name: &str,
         auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
     ) -> Result<Vec<u8>> {
-        match self.document(name).await {
+        match self.get_allowed(name, restriction).await {
             Err(ImageError::NotFound(_)) => {
-                let (_, bytes, _) = self.document_there(name, auth).await?;
+                let (_, bytes, _) = self.document_there(name, auth, restriction).await?;
                 // Whatever else answers there is not for whoever asks.
                 Document::parse(&bytes)?;
                 Ok(bytes.to_vec())
             }
-            known => known,
+            Err(error) => Err(error),
+            Ok(_) => self.document(name).await,
         }
     }
 
@@ -79,9 +108,10 @@ impl ImageStore {
         &self,
         name: &str,
         auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
     ) -> Result<(Registry, Bytes, String)> {
         let reference = Reference::parse(name)?;
-        let access = &self.inner.registries;
+        let access = &self.inner.registries.under(restriction);
         let (mirrors, own) = Registry::sources(access, &reference, auth, None).await?;
         for mirror in mirrors {
             if let Ok((bytes, digest)) = mirror.manifest(reference.digest.as_deref()).await {
@@ -90,6 +120,19 @@ impl ImageStore {
         }
         let (bytes, digest) = own.manifest(reference.digest.as_deref()).await?;
         Ok((own, bytes, digest))
+    }
+}
+
+impl Records {
+    /// Returns whether `name` is a local tag whose registry may have a newer image.
+    fn tracks_registry(&self, name: &str) -> bool {
+        let Ok(reference @ Reference { digest: None, .. }) = Reference::parse(name) else {
+            return false;
+        };
+        let tag = reference.familiar();
+        let Some(record) = self.find_tag(&tag) else { return false };
+        let was_pulled = record.digests.iter().any(|name| repository(name) == repository(&tag));
+        reference.has_registry_host() || (was_pulled && !self.lists.contains_key(&tag))
     }
 }
 

@@ -57,6 +57,12 @@ pub enum ImageError {
     /// The registry requires credentials, or refused those given.
     #[error("not authorized to pull {reference} from registry {registry}: {}", excerpt(reason))]
     Unauthorized { registry: String, reference: String, reason: String },
+    /// The request is for the cluster registry, and has no credentials.
+    #[error(
+        "not authorized to pull {reference}: only managers have credentials for the cluster \
+         registry {registry}"
+    )]
+    ManagersOnly { registry: String, reference: String },
     /// The registry refused the credentials, or could not check them.
     #[error("cannot log in to registry {registry}: {reason}")]
     Login { registry: String, reason: String },

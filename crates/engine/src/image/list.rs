@@ -232,9 +232,12 @@ mod tests {
         assert_eq!(store.get("both:1").await.unwrap().id, own.id);
         assert_eq!(store.get_for("both:1", &platform).await.unwrap().id, other.id);
         assert_eq!(store.list().await.unwrap().len(), 1, "the other one has no name of its own");
-        let found = store.distribution("both:1", None).await.unwrap();
+        let found = store.distribution("both:1", None, None).await.unwrap();
         assert_eq!((&found.digest, found.platforms.len()), (&digest, 2));
-        assert_eq!(store.distribution(&format!("both:1@{digest}"), None).await.unwrap(), found);
+        assert_eq!(
+            store.distribution(&format!("both:1@{digest}"), None, None).await.unwrap(),
+            found
+        );
 
         // An archive has all of them, and gives them back together.
         let archive = store.save(&["both:1".into()], Vec::new()).await.unwrap();
@@ -242,7 +245,7 @@ mod tests {
         let loaded = elsewhere.load(std::io::Cursor::new(archive)).await.unwrap();
         assert_eq!((loaded.len(), loaded[0].reference.as_deref()), (1, Some("both:1")));
         assert_eq!(elsewhere.get_for("both:1", &platform).await.unwrap().id, other.id);
-        assert_eq!(elsewhere.distribution("both:1", None).await.unwrap().digest, digest);
+        assert_eq!(elsewhere.distribution("both:1", None, None).await.unwrap().digest, digest);
 
         let variant = Listed { variant: "v9".into(), ..listed(&other.digest) };
         let amended = store.join("both:1", vec![variant], true).await.unwrap();

@@ -3,6 +3,8 @@
 //! The manifest comes first, then the missing layers, a few at a time. A later pull continues the downloads of an interrupted
 //! one. All content is verified by its digest. Credentials are neither stored nor logged.
 
+#[cfg(test)]
+mod access_tests;
 mod download;
 mod part;
 #[cfg(test)]
@@ -20,7 +22,7 @@ use super::error::{ImageError, Result};
 use super::manifest::{Descriptor, Document, Manifest, Platform};
 use super::reference::Reference;
 use super::registry::{self, Registry, RegistryAuth};
-use super::{Image, ImageStore, Names, blobs, digest};
+use super::{Image, ImageStore, Names, Restriction, blobs, digest};
 
 /// Layers that are fetched at the same time. Docker fetches three; registries rarely allow a client more than a few.
 const PARALLEL_LAYERS: usize = 4;
@@ -39,6 +41,8 @@ pub struct PullOptions {
     pub answer_timeout: Option<Duration>,
     /// Whether the image gets no name, because that for this machine has it.
     pub nameless: bool,
+    /// Set for the image of an operator's task. The registry must then also send the blobs that only other stacks have cached.
+    pub restriction: Option<Restriction>,
 }
 
 /// The progress of one layer of a pull.
@@ -74,7 +78,8 @@ impl ImageStore {
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<Image> {
         let reference = Reference::parse(name)?;
-        let (access, timeout) = (&self.inner.registries, options.answer_timeout);
+        let access = &self.inner.registries.under(options.restriction.as_ref());
+        let timeout = options.answer_timeout;
         let (auth, platform) = (options.auth.clone(), options.platform.clone());
         let (mirrors, own) = Registry::sources(access, &reference, auth, timeout).await?;
         let platform = platform.unwrap_or_else(Platform::host);
@@ -112,18 +117,27 @@ impl ImageStore {
         let wanted = blobs.clone();
         self.with_inner(move |inner| inner.check_room_for(wanted.iter())).await?;
         let wanted = blobs.into_iter().filter(|blob| seen.insert(blob.digest.clone()));
+        let restriction = options.restriction.as_ref();
+        let reusable = match restriction {
+            Some(restriction) => Some(self.stack_blobs(&restriction.stack).await?),
+            None => None,
+        };
         stream::iter(wanted)
-            .map(|blob| self.fetch(registry, blob, &progress))
+            .map(|blob| {
+                let may_reuse = reusable.as_ref().is_none_or(|own| own.contains(&blob.digest));
+                self.fetch(registry, blob, may_reuse, &progress)
+            })
             .buffer_unordered(PARALLEL_LAYERS)
             .try_collect::<()>()
             .await?;
 
         let names = match options.nameless {
             true => Names::default(),
-            false => Names::of(reference, &found.pinned),
+            false => Names::of(reference, &found.pinned).restricted(restriction),
         };
         let (digest, wanted) = (found.digest.clone(), names.clone());
         let image = self.with_inner(move |inner| inner.complete(&digest, &wanted)).await?;
+        self.verify_layers(&image, restriction).await?;
         if let Some(top) = image.layers.last() {
             let (digest, step) = (top.digest.clone(), PullStep::Unpacking);
             progress(PullProgress { digest, step, current: top.size, total: top.size });
@@ -168,6 +182,7 @@ impl ImageStore {
         &self,
         registry: &Registry,
         blob: Descriptor,
+        may_reuse: bool,
         progress: &(impl Fn(PullProgress) + Send + Sync),
     ) -> Result<()> {
         let report = |step, current| {
@@ -176,7 +191,7 @@ impl ImageStore {
         };
         let part = self.partial(&registry.reference().registry, &blob.digest)?;
         let turn = Arc::new(self.inner.downloads.lock(&part.to_string_lossy()).await);
-        if self.has_blob(&blob.digest).await {
+        if may_reuse && self.has_blob(&blob.digest).await {
             report(PullStep::Exists, blob.size);
             return Ok(());
         }
@@ -185,7 +200,9 @@ impl ImageStore {
         let download = Download { registry, blob: &blob, part: part.clone(), path, turn };
         tokio::select! {
             done = download.run(&on_bytes) => done?,
-            () = self.has_from_elsewhere(&blob.digest) => drop(tokio::fs::remove_file(part).await),
+            () = self.has_from_elsewhere(&blob.digest), if may_reuse => {
+                drop(tokio::fs::remove_file(part).await);
+            }
         }
         report(PullStep::Complete, blob.size);
         Ok(())

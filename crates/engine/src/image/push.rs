@@ -155,6 +155,10 @@ impl ImageStore {
 fn refused(reference: &Reference, error: ImageError) -> ImageError {
     let reason = match error {
         ImageError::Unauthorized { reason, .. } => format!("not authorized: {}", excerpt(reason)),
+        ImageError::ManagersOnly { .. } => {
+            "not authorized: workers cannot push to the cluster registry; push from a manager"
+                .to_owned()
+        }
         ImageError::Unreachable { reason, .. } => {
             format!("it is unreachable: {}", excerpt(reason))
         }

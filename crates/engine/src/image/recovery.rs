@@ -1,8 +1,6 @@
 //! Finds the images of a store that has lost its list of images: every manifest whose content is complete is an image.
 //! Only the names are lost then. Without this, all content would count as left behind by a crash, and be removed.
 
-use std::collections::BTreeSet;
-
 use super::Inner;
 use super::catalog::{Record, Records};
 use super::error::Result;
@@ -34,7 +32,7 @@ impl Inner {
     fn complete_image(&self, digest: String) -> Option<Record> {
         let manifest = self.manifest(&digest).ok()?;
         let id = manifest.config.digest.clone();
-        let record = Record { digest, id, tags: BTreeSet::new(), digests: BTreeSet::new() };
+        let record = Record { digest, id, ..Record::default() };
         let is_complete = self.blobs.missing(&manifest).is_none() && self.image(&record).is_ok();
         is_complete.then_some(record)
     }

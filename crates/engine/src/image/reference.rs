@@ -80,6 +80,11 @@ impl Reference {
         }
     }
 
+    /// Returns whether the name refers to a registry other than Docker Hub.
+    pub(super) fn has_registry_host(&self) -> bool {
+        self.registry != DEFAULT_HOST
+    }
+
     /// The familiar name alone, with neither tag nor digest.
     pub fn familiar_name(&self) -> String {
         if self.registry != DEFAULT_HOST {

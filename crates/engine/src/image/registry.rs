@@ -85,6 +85,10 @@ impl Registry {
         let patience = answer_timeout.unwrap_or(READ_TIMEOUT);
         let route = access.route(&reference.registry, patience).await?;
         let auth = auth.or_else(|| access.login(&reference.registry));
+        if auth.is_none() && access.known.find(&reference.registry).is_some() {
+            let (registry, reference) = (reference.registry.clone(), reference.to_string());
+            return Err(ImageError::ManagersOnly { registry, reference });
+        }
         Self::on(route, access, reference, auth, answer_timeout)
     }
 
@@ -106,7 +110,7 @@ impl Registry {
             authorization: Mutex::default(),
             document_timeout: answer_timeout * DOCUMENT_TIMEOUTS,
             remedies: access.remedies(route.host(&reference.registry), &route),
-            is_near: access.login(&reference.registry).is_some(),
+            is_near: access.known.find(&reference.registry).is_some(),
         })
     }
 

@@ -61,8 +61,7 @@ mod tests {
             ("web:1 web:2", "web@sha256:a", true),
             ("web:1 localhost:5000/web:1", "localhost:5000/web@sha256:a", false),
         ] {
-            let (digest, id) = (String::new(), String::new());
-            let record = Record { digest, id, tags: names(tags), digests: names(digests) };
+            let record = Record { tags: names(tags), digests: names(digests), ..Record::default() };
             assert_eq!(Records::default().is_spare(&record), is_spare, "{tags}");
         }
     }

@@ -187,8 +187,8 @@ async fn an_image_travels_to_another_node_by_digest() {
     let (_b, to) = store().await;
     let digest = load(&from, "web:1", &layer("x")).await.digest;
     let name = format!("web:1@{digest}");
-    let error = to.commit(&name, &digest).await.unwrap_err().to_string();
-    assert_eq!(error, format!("image web:1 is incomplete: blob {digest} is missing"));
+    let error = to.commit(&name, &digest, None).await.unwrap_err().to_string();
+    assert_eq!(error, format!("image web@{digest} is incomplete: blob {digest} is missing"));
 
     let copy = async |digest: &str| {
         let (file, size) = from.open_blob(digest).await.unwrap();
@@ -197,13 +197,13 @@ async fn an_image_travels_to_another_node_by_digest() {
     };
     copy(&digest).await;
     let needed = to.manifest_blobs(&digest).await.unwrap();
-    let missing = to.commit(&name, &digest).await.unwrap_err();
+    let missing = to.commit(&name, &digest, None).await.unwrap_err();
     assert!(missing.to_string().contains(&needed[0].0), "{missing}");
     for (blob, _) in &needed {
         copy(blob).await;
     }
-    let image = to.commit(&name, &digest).await.unwrap();
-    assert_eq!(image.repo_tags, ["web:1"]);
+    let image = to.commit(&name, &digest, None).await.unwrap();
+    assert!(image.repo_tags.is_empty(), "a reference with a digest creates no tag");
     assert_eq!(image, to.get(&name).await.unwrap());
     to.unpacked(&image).await.unwrap();
 }

@@ -17,6 +17,10 @@ use crate::level::refuse_lost;
 const CLIENTS_MAX: usize = 256;
 /// Most stacks that one operator is for: a team with more works in all.
 const STACKS_MAX: usize = 32;
+/// Maximum number of image patterns of one operator.
+const IMAGES_MAX: usize = 32;
+/// Maximum number of bytes of a pattern that an error repeats.
+const QUOTED_MAX: usize = 100;
 /// A client that is to last longer can be made anew meanwhile.
 const LIFE_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -34,6 +38,7 @@ pub async fn create(
         return Err(ApiError::Invalid(text));
     }
     check_stacks(&request)?;
+    check_images(&request)?;
     let (id, now) = (context.new_id(0), context.clock.now());
     match context.write_once(|tx| admit(tx, &id, &request, life, now)).await? {
         Some(answer) => Ok(answer),
@@ -54,6 +59,25 @@ fn check_stacks(request: &CreateApiClientRequest) -> Result<(), ApiError> {
     }
     let invalid = |error: name::NameError| ApiError::Invalid(format!("stack: {error}"));
     stacks.iter().try_for_each(|stack| name::service(stack)).map_err(invalid)
+}
+
+fn check_images(request: &CreateApiClientRequest) -> Result<(), ApiError> {
+    let (role, patterns) = (request.role(), &request.images);
+    let text = if role != ClientRole::Operator && !patterns.is_empty() {
+        format!("image patterns apply only to operators, not to the role {}", role.word())
+    } else if patterns.len() > IMAGES_MAX {
+        format!("too many image patterns: {}, the limit is {IMAGES_MAX}", patterns.len())
+    } else if let Some(at) = patterns.iter().position(|it| !image_access::is_valid_pattern(it)) {
+        let mut pattern = text::on_one_line(&patterns[at]).into_owned();
+        text::shorten(&mut pattern, QUOTED_MAX);
+        format!(
+            "invalid image pattern \"{pattern}\": expected a repository as 'image ls' shows it, \
+             without a tag, or a prefix followed by *"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::Invalid(text))
 }
 
 fn admit(
@@ -119,6 +143,7 @@ fn certify(
         digest: digest.map_err(|error| ApiError::Internal(error.to_string()))?,
         root: issuing_digest(root),
         stacks: request.stacks.clone(),
+        images: request.images.clone(),
     };
     let root_ca_pem = trusted_roots(root);
     Ok(CreateApiClientResponse { client: Some(client), certificate_pem, root_ca_pem })

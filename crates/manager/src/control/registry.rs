@@ -1,5 +1,5 @@
-//! The registry that the cluster runs for itself. Every node is told where it is, which certificate it has and how to log in, so
-//! that nobody has to do anything on a node, also on one that joins later.
+//! The registry that the cluster runs for itself. Every node receives its names and certificate with its session. Only managers
+//! receive the login.
 
 use swarm_api::image::ImageRef;
 use swarm_api::*;

@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::reconcile;
 use crate::reconcile::{job, revision};
 
+mod image_access;
 mod ports;
 mod resolve;
 mod validate;
@@ -104,6 +105,7 @@ fn create_one(
 ) -> Result<(), ApiError> {
     service.spec = Some(admit(context, tx.view(), None, service.spec.take().unwrap_or_default())?);
     dns_scope::refresh(context.client.as_ref(), None, &mut service);
+    image_access::record(context, tx.view(), &mut service, false)?;
     if service.is_job() && service.schedule().is_none() {
         job::begin(&mut service, now, "");
     }
@@ -150,6 +152,7 @@ fn without_history(service: &Service) -> Service {
         scale_steps: service.scale_steps.clone(),
         registry_auth: None,
         dns_scope: service.dns_scope.clone(),
+        image_access: service.image_access.clone(),
     }
 }
 
@@ -217,6 +220,7 @@ impl Update {
             Some(spec) => changed(stored, spec, now)?,
             None => rolled_back(context, tx, stored, self.request.rollback_to, now)?,
         };
+        image_access::record(context, tx.view(), &mut changed, self.spec.is_none())?;
         changed.registry_auth = auth.clone().or(changed.registry_auth);
         dns_scope::refresh(context.client.as_ref(), tx.view().get(&id), &mut changed);
         refuse_lost(tx.view(), &changed)?;

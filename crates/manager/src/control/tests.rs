@@ -9,6 +9,7 @@ use crate::error::ApiError;
 mod api_clients;
 mod attachments;
 mod guests;
+mod image_access;
 mod levels;
 mod networks;
 mod nodes;

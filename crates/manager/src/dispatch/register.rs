@@ -3,7 +3,8 @@
 use ipnet::Ipv4Net;
 use swarm_api::time::to_proto;
 use swarm_api::{
-    DiskRoom, ManagerPeer, Node, NodeDescription, NodeState, NodeTlsInfo, SessionMessage, TunnelKey,
+    DiskRoom, ManagerPeer, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo, SessionMessage,
+    TunnelKey,
 };
 use swarm_raft_store::{Transaction, View};
 
@@ -270,6 +271,11 @@ pub(super) fn message(
     let node = view.get::<Node>(&session.node_id)?;
     let cluster = view.cluster();
     let root = cluster.and_then(|c| c.root_ca.as_ref());
+    let mut registry = cluster.and_then(|c| c.registry.clone());
+    if let Some(registry) = registry.as_mut().filter(|_| node.role() != NodeRole::Manager) {
+        // The login can push and delete. Workers pull through the managers instead.
+        registry.auth = None;
+    }
     Some(SessionMessage {
         session_id: session.id.clone(),
         node: Some(node.clone()),
@@ -279,7 +285,7 @@ pub(super) fn message(
         data_path_port: cluster.map_or(0, |c| c.data_path_port),
         heartbeat_period: Some(to_proto(period(view))),
         api_clients: cluster.map(|c| c.api_clients.clone()).unwrap_or_default(),
-        registry: cluster.and_then(|c| c.registry.clone()),
+        registry,
     })
 }
 

@@ -9,6 +9,7 @@ use swarm_api::dispatcher_server::DispatcherServer;
 use swarm_api::engines_server::EnginesServer;
 use swarm_api::examination_server::ExaminationServer;
 use swarm_api::guests_server::GuestsServer;
+use swarm_api::image_authorization_server::ImageAuthorizationServer;
 use swarm_api::log_broker_server::LogBrokerServer;
 use swarm_api::logs_server::LogsServer;
 use swarm_api::node_ca_server::NodeCaServer;
@@ -26,6 +27,7 @@ use crate::control::audit::AuditService;
 use crate::control::engines::EnginesService;
 use crate::control::examine_networks::ExaminationService;
 use crate::control::guests::GuestService;
+use crate::control::image_authorization::ImageAuthorizationService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
 use crate::identity::authorize::{AuthService, Authorizer};
@@ -78,6 +80,7 @@ pub fn routes(inner: &Inner) -> Routes {
         credentials: inner.credentials.clone(),
     });
     let guests = GuestService::new(store.clone(), clock.clone());
+    let images = ImageAuthorizationService { store: store.clone() };
     let watch = WatchService::new(store, managers.clone());
     let dispatcher = DispatcherService::new(leader_state.clone());
     let logs = LogsService::new(leader_state.clone(), managers);
@@ -103,6 +106,7 @@ pub fn routes(inner: &Inner) -> Routes {
                 .before(DispatcherServer::new(dispatcher).max_decoding_message_size(MAX_REQUEST)),
         )
         .add_service(proxies.before(GuestsServer::new(guests)))
+        .add_service(proxies.before(ImageAuthorizationServer::new(images)))
         .add_service(proxies.before(UsageServer::new(usage)))
         .add_service(proxies.before(LogsServer::new(logs)))
         .add_service(

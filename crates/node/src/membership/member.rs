@@ -171,7 +171,7 @@ impl Member {
             NodeRole::Manager => host.manager_routes.clear_for_now(STARTING),
             NodeRole::Worker => host.manager_routes.clear(WORKER),
         }
-        let peer = PeerService::new(host.engine.clone(), agent, managers.own_id());
+        let peer = PeerService::new(&host.engine, agent, managers.own_id());
         let announce = AnnounceService::new(managers.clone());
         let docker = host.docker.clone();
         let engine = EngineService::for_managers(docker, managers.own_id(), agent.session());

@@ -36,24 +36,24 @@ impl From<CreateError> for StepError {
 
 impl ContainerController {
     /// Creates the container. If the task leaves the choice to the node, the host's users are used where a user namespace fails.
-    pub(super) async fn create_container(&self) -> Result<(), StepError> {
+    pub(super) async fn create_container(&self, image: &str) -> Result<(), StepError> {
         let userns = self.task.userns();
         let private = matches!(userns, Userns::Private | Userns::Auto);
-        match self.create(private).await {
+        match self.create(image, private).await {
             Err(CreateError::UserNamespace(reason)) if userns == Userns::Auto => {
                 tracing::info!(
                     task = %self.task.id, reason,
                     "could not make a user namespace: the container gets the host's users"
                 );
                 self.node.networks.release(&self.task.id).await.map_err(fatal)?;
-                Ok(self.create(false).await?)
+                Ok(self.create(image, false).await?)
             }
             made => Ok(made?),
         }
     }
 
     /// Creates the container, in a user namespace of its own if `private`.
-    async fn create(&self, private: bool) -> Result<(), CreateError> {
+    async fn create(&self, image: &str, private: bool) -> Result<(), CreateError> {
         let (network, users) = self.network(private).await?;
         let set = self.node.assignments.borrow().clone().unwrap_or_default();
         let context = self.node.facts.context(&self.task, &self.node.node_id);
@@ -61,6 +61,7 @@ impl ContainerController {
         host_names.refresh().await;
         let mut spec =
             spec::container(&self.task, &set, &context, &host_names.known()).map_err(fatal)?;
+        image.clone_into(&mut spec.image);
         self.node.docker_sockets.mount(&self.task, &mut spec).map_err(fatal)?;
         let node = &self.node.facts.data_path_addr;
         spec.hosts = spec::hosts(self.container_spec()?, node).map_err(fatal)?;

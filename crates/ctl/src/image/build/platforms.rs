@@ -40,7 +40,7 @@ pub async fn build(
         }
         let engine = Engine::of(client, node.map(|node| node.id.as_str()));
         let image = flags.build_on(&engine, platform, &[], show).await?;
-        if node.is_some() && !copy(&engine, &here, &image).await? {
+        if node.is_some() && !copy(&engine, &here, &image, false).await? {
             bail!("the image for {platform} was removed before it could be fetched");
         }
         images.push(ListedImage { image, ..ListedImage::default() });

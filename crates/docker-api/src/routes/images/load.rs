@@ -12,7 +12,8 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::record::Audit;
 
-/// The answer has the status 200 in any case: clients look for failures in its lines.
+/// The answer has the status 200 in any case: clients look for failures in its lines. The extension `untagged=1` ignores the
+/// names in the archive.
 pub async fn load(
     State(api): State<Api>,
     audit: Audit,
@@ -28,7 +29,7 @@ pub async fn load(
         };
         let load = async |archive| {
             refuse_platform(&query)?;
-            Ok::<_, Error>(images.load_stream(archive).await?)
+            Ok::<_, Error>(images.load_stream(archive, !query.flag("untagged")).await?)
         };
         match upload::take(request.into_body(), heard, load).await {
             Ok(loaded) => {

@@ -26,7 +26,7 @@ use crate::image::tests::fixture::{RawTar, count, store};
 const HTPASSWD: &str = "user:$2y$05$tZGoHlaHBFyyAqQn7X97GujvGhxPKfpKEOAPaN72rBNhovkAuNxIW\n";
 
 /// A running registry, stopped with the guard.
-struct RegistryProcess {
+pub(super) struct RegistryProcess {
     child: Child,
     port: u16,
     _dir: tempfile::TempDir,
@@ -34,7 +34,7 @@ struct RegistryProcess {
 
 impl RegistryProcess {
     /// `None` where the program is missing; the test then says so and ends.
-    async fn start(with_password: bool) -> Option<Self> {
+    pub(super) async fn start(with_password: bool) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         // The port may be taken between the two steps; the program then ends, and another is tried.
         for _ in 0..5 {
@@ -59,7 +59,7 @@ impl RegistryProcess {
         panic!("docker-registry ends at once");
     }
 
-    fn name(&self, rest: &str) -> String {
+    pub(super) fn name(&self, rest: &str) -> String {
         format!("127.0.0.1:{}/{rest}", self.port)
     }
 }
@@ -98,14 +98,14 @@ fn spawn(dir: &Path, port: u16, with_password: bool) -> std::io::Result<Child> {
 }
 
 /// What the tests put into a registry.
-struct Pushed {
+pub(super) struct Pushed {
     manifest: Vec<u8>,
-    digest: String,
+    pub digest: String,
     layer: Vec<u8>,
 }
 
 /// Pushes an image of one layer, whose file holds `content`.
-async fn push(name: &str, architecture: &str, content: &[u8], gzip: bool) -> Pushed {
+pub(super) async fn push(name: &str, architecture: &str, content: &[u8], gzip: bool) -> Pushed {
     let tar = RawTar::default().file("content", content).finish();
     push_layer(name, architecture, &tar, gzip).await
 }
@@ -194,6 +194,7 @@ async fn an_image_is_pulled_by_tag_and_by_digest_and_runs_from_its_layers() {
     let pinned = format!("{}@{}", registry.name("team/app:other"), pushed.digest);
     assert_eq!(pull(&by_digest, &pinned).await.unwrap().digest, pushed.digest);
     assert_eq!(by_digest.get(&pinned).await.unwrap().id, image.id);
+    assert!(by_digest.get(&registry.name("team/app:other")).await.is_err(), "no tag is created");
 }
 
 #[tokio::test]
@@ -236,7 +237,7 @@ async fn an_index_leads_to_the_image_for_the_platform() {
     assert_eq!(image.config.cmd, [Platform::host().architecture]);
     let pinned = format!("{name}@{}", of_bytes(&bytes));
     assert_eq!(images.get(&pinned).await.unwrap().id, image.id);
-    assert_eq!(images.commit(&pinned, &of_bytes(&bytes)).await.unwrap().id, image.id);
+    assert_eq!(images.commit(&pinned, &of_bytes(&bytes), None).await.unwrap().id, image.id);
 
     let sparc = Platform { os: "linux".into(), architecture: "sparc64".into(), variant: None };
     let options = PullOptions { platform: Some(sparc), ..PullOptions::default() };

@@ -19,6 +19,7 @@ use super::known::{KnownRegistries, KnownRegistry};
 use super::mirror::Mirror;
 use super::tls_error::Remedies;
 use super::{DOCKER_HUB, RegistryAuth, certificate};
+use crate::image::Restriction;
 use crate::image::error::{Doing, ImageError, Result};
 use crate::image::reference::is_host;
 
@@ -42,6 +43,8 @@ pub struct RegistryAccess {
     pub known: KnownRegistries,
     /// Where images of a registry are looked for first.
     pub mirrors: Vec<Mirror>,
+    /// Whether this node's client certificates and its login for the cluster registry are used.
+    pub node_credentials: bool,
 }
 
 impl Default for RegistryAccess {
@@ -55,6 +58,7 @@ impl Default for RegistryAccess {
             certificate_dirs: Vec::new(),
             known: KnownRegistries::default(),
             mirrors: Vec::new(),
+            node_credentials: true,
         }
     }
 }
@@ -130,6 +134,12 @@ impl Route {
 }
 
 impl RegistryAccess {
+    /// Returns the settings for requests made under a restriction.
+    pub(in crate::image) fn under(&self, restriction: Option<&Restriction>) -> Self {
+        let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
+        Self { node_credentials: self.node_credentials && is_allowed, ..self.clone() }
+    }
+
     /// Finds out how to connect to `registry` (`host[:port]`). A registry that may be insecure is probed for TLS.
     pub(super) async fn route(&self, registry: &str, answer_timeout: Duration) -> Result<Route> {
         if let Some(KnownRegistry { address, certificate, .. }) = self.known.find(registry) {
@@ -169,8 +179,8 @@ impl RegistryAccess {
     }
 
     /// The login for whoever brings none.
-    pub(super) fn login(&self, registry: &str) -> Option<RegistryAuth> {
-        self.known.find(registry).map(|known| known.auth)
+    pub(in crate::image) fn login(&self, registry: &str) -> Option<RegistryAuth> {
+        self.known.find(registry)?.auth.filter(|_| self.node_credentials)
     }
 
     /// What helps where TLS with `registry` fails on this route.
@@ -197,6 +207,7 @@ impl RegistryAccess {
     async fn certificates(&self, registry: &str) -> Result<(Vec<Vec<u8>>, Option<Identity>)> {
         let dirs: Vec<PathBuf> =
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
+        let node_credentials = self.node_credentials;
         crate::image::blocking(move || {
             let (mut found, mut identity) = (Vec::new(), None);
             for dir in dirs {
@@ -206,7 +217,7 @@ impl RegistryAccess {
                     };
                     match path.extension().and_then(OsStr::to_str) {
                         Some("crt") => found.push(read(&path)?),
-                        Some("cert") => {
+                        Some("cert") if node_credentials => {
                             let key = read(&path.with_extension("key"))?;
                             identity = Some(Identity { certificate: read(&path)?, key });
                         }

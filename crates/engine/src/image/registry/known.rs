@@ -11,8 +11,8 @@ pub struct KnownRegistry {
     pub address: String,
     /// Its own certificate, PEM.
     pub certificate: Vec<u8>,
-    /// For whoever brings no login.
-    pub auth: RegistryAuth,
+    /// The default credentials. Workers have none.
+    pub auth: Option<RegistryAuth>,
 }
 
 /// Finds a registry by the host in names of images (`HOST[:PORT]`).

@@ -33,7 +33,7 @@ fn request(name: &str) -> CreateApiClientRequest {
         role: ClientRole::Admin.into(),
         life: Some(to_proto(Duration::from_secs(60))),
         csr_der: new_csr().unwrap().1,
-        stacks: Vec::new(),
+        ..CreateApiClientRequest::default()
     }
 }
 

@@ -44,6 +44,7 @@ const RULES: &[Rule] = &[
     ("NodeRecovery", "RecoverCertificate", Anyone, Protocol),
     ("Dispatcher", DISPATCHER, Nodes, Protocol),
     ("Guests", "HostGuests", Nodes, Protocol),
+    ("ImageAuthorization", "AuthorizeImage", Nodes, Protocol),
     ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
     ("Raft", "Append Vote InstallSnapshot TransferLeader", Peers, Protocol),
     // The joiner has just been promoted, which this manager may not have heard yet.

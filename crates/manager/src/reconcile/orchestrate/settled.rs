@@ -75,6 +75,7 @@ fn is_same_otherwise(old: &Task, new: &Task) -> bool {
         userns,
         docker_socket,
         dns_scoped,
+        image_access,
     } = new;
     *id == old.id
         && *desired_state == old.desired_state
@@ -83,6 +84,7 @@ fn is_same_otherwise(old: &Task, new: &Task) -> bool {
         && (*spec_version, *slot, *job_iteration) == (old.spec_version, old.slot, old.job_iteration)
         && (*restarts, *crashes) == (old.restarts, old.crashes)
         && *moved_because == old.moved_because
+        && *image_access == old.image_access
         && *waits_because == old.waits_because
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
         && *dns_scoped == old.dns_scoped

@@ -42,6 +42,8 @@ pub(crate) fn make_desired(
 ) -> Option<String> {
     let spec = pass.shared(service.task_spec()?);
     let (userns, docker_socket) = (userns(pass, &spec), docker_socket(pass, &spec));
+    let image = spec.container.as_ref().map_or("", |container| &container.image);
+    let image_access = service.access_to(image).into();
     let id = pass.new_id();
     let timestamp = Some(from_nanos(pass.now));
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
@@ -59,6 +61,7 @@ pub(crate) fn make_desired(
         userns: userns.into(),
         docker_socket: docker_socket.into(),
         dns_scoped: service.dns_scope.is_some(),
+        image_access,
         ..Task::default()
     });
     Some(id)

@@ -1,0 +1,110 @@
+//! Copies one image from another node. Every blob is verified against its digest.
+//!
+//! For a restricted task the other node must also send the blobs that only other stacks have cached here. Otherwise a worker
+//! could unlock a cached image just by claiming to have it.
+
+use std::collections::HashSet;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use swarm_api::peer_client::PeerClient;
+use swarm_api::{BlobChunk, FetchBlobRequest, FindImageRequest};
+use swarm_engine::image::{Image, ImageStore, PullProgress, PullStep};
+use tokio::time::timeout;
+use tokio_util::io::StreamReader;
+use tonic::transport::Channel;
+
+use super::Wanted;
+use super::pace::Pace;
+use super::progress::Progress;
+
+/// Interval between progress reports.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of rounds, each of which fetches what the previous one refers to: index, manifest, layers.
+const ROUNDS_MAX: usize = 4;
+
+/// Why a transfer failed. It is only logged, because the next source is tried.
+pub(super) type TransferError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A transfer of one image from one node.
+pub(super) struct Transfer<'a> {
+    pub images: &'a ImageStore,
+    pub client: PeerClient<Channel>,
+    pub wanted: &'a Wanted<'a>,
+    /// Timeout for the start of each response.
+    pub timeout: Duration,
+    pub pace: Pace,
+    pub progress: &'a Progress<'a>,
+}
+
+impl Transfer<'_> {
+    /// Fetches and records the image. Returns `None` if the other node does not offer it.
+    pub(super) async fn run(mut self) -> Result<Option<Image>, TransferError> {
+        let Wanted { reference, task_id, restriction } = self.wanted;
+        let request =
+            FindImageRequest { reference: (*reference).into(), task_id: (*task_id).into() };
+        let found = timeout(self.timeout, self.client.find_image(request)).await??.into_inner();
+        if !found.found {
+            return Ok(None);
+        }
+        // The digest in a name may be that of an index, of which the peer's image is one part.
+        let digest = reference.split_once('@').map_or(found.manifest_digest.as_str(), |p| p.1);
+        self.fetch_all(digest).await?;
+        Ok(Some(self.images.commit(reference, digest, restriction.as_ref()).await?))
+    }
+
+    /// Fetches the manifest or index, then the blobs that it refers to.
+    async fn fetch_all(&mut self, root: &str) -> Result<(), TransferError> {
+        let mut complete = match &self.wanted.restriction {
+            Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
+            None => HashSet::new(),
+        };
+        let mut needed = vec![(root.to_owned(), 0)];
+        for _ in 0..ROUNDS_MAX {
+            for (digest, size) in needed {
+                let may_reuse = self.wanted.restriction.is_none() || complete.contains(&digest);
+                if !may_reuse || !self.images.has_blob(&digest).await {
+                    self.fetch_blob(&digest, size).await?;
+                }
+                complete.insert(digest);
+            }
+            needed = self.images.manifest_blobs(root).await?;
+            needed.retain(|(digest, _)| !complete.contains(digest));
+            if needed.is_empty() {
+                return Ok(());
+            }
+        }
+        Err("its manifest is nested too deeply".into())
+    }
+
+    /// Fetches a blob. `total` is its expected size in bytes, for progress reports.
+    async fn fetch_blob(&mut self, digest: &str, total: u64) -> Result<(), TransferError> {
+        let request = FetchBlobRequest {
+            digest: digest.to_owned(),
+            reference: self.wanted.reference.to_owned(),
+            task_id: self.wanted.task_id.to_owned(),
+        };
+        let stream = timeout(self.timeout, self.client.fetch_blob(request)).await??.into_inner();
+        let received = Arc::new(AtomicU64::new(0));
+        let counter = received.clone();
+        let count = move |chunk: &BlobChunk| {
+            counter.fetch_add(chunk.data.len() as u64, Ordering::Relaxed);
+        };
+        let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
+        let chunks = self.pace.keep(chunks.map_err(io::Error::other));
+        let mut stored = pin!(self.images.put_blob(digest, StreamReader::new(chunks)));
+        loop {
+            if let Ok(stored) = timeout(REPORT_INTERVAL, stored.as_mut()).await {
+                return Ok(stored?);
+            }
+            let (digest, current) = (digest.to_owned(), received.load(Ordering::Relaxed));
+            let step = PullStep::Downloading;
+            self.progress.note(&PullProgress { digest, step, current, total });
+        }
+    }
+}

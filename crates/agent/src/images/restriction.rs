@@ -1,0 +1,14 @@
+//! Converts the managers' decision about an image into the engine's [`Restriction`].
+
+use swarm_api::ImageAccess;
+use swarm_engine::image::Restriction;
+
+/// Returns the restriction for an image of `stack`; `None` if an admin selected the image.
+pub fn of(access: ImageAccess, stack: &str) -> Option<Restriction> {
+    let repository_allowed = match access {
+        ImageAccess::Any => return None,
+        ImageAccess::Repository => true,
+        ImageAccess::Registry => false,
+    };
+    Some(Restriction { stack: stack.to_owned(), repository_allowed })
+}

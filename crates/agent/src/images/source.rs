@@ -1,0 +1,144 @@
+//! Serves images to other nodes.
+//!
+//! A node receives only the images of its assigned tasks, which the leader confirms for each request. Managers also relay these
+//! images from the cluster registry, so a worker's certificate is its only credential there, and it can only pull.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use swarm_api::image_authorization_client::ImageAuthorizationClient;
+use swarm_api::{
+    AuthorizeImageRequest, AuthorizeImageResponse, FetchBlobRequest, FindImageRequest,
+};
+use swarm_engine::image::{ImageError, ImageStore, Restriction};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::io::ReaderStream;
+use tonic::{Code, Status};
+
+use super::restriction;
+use super::service::status;
+use crate::session_state::SessionState;
+
+/// Bytes per message: large enough that framing is negligible, and far below gRPC's limit of 4 MiB.
+const CHUNK: usize = 256 << 10;
+/// Timeout for the leader's authorization, including retries. Covers an election and the new session after it.
+const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(8);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// This node as a source of images.
+pub struct ImageSource {
+    pub images: ImageStore,
+    pub session: watch::Receiver<SessionState>,
+}
+
+impl ImageSource {
+    /// Returns the manifest digest of the image that node `caller` requests; `None` if this node cannot supply it.
+    pub async fn find(
+        &self,
+        caller: &str,
+        request: FindImageRequest,
+    ) -> Result<Option<String>, Status> {
+        let FindImageRequest { reference, task_id } = request;
+        if task_id.is_empty() {
+            if !self.session.borrow().is_manager(caller) {
+                return Err(denied(caller));
+            }
+            return self.local_digest(&reference, None).await;
+        }
+        // A fetch may query every node. Those without the image need not contact the leader.
+        let is_cached = self.local_digest(&reference, None).await?.is_some();
+        if !is_cached && !self.images.can_relay(&reference, None) {
+            return Ok(None);
+        }
+        // The response is the same as for a missing image, so it does not reveal what this node holds.
+        let Some(grant) = self.authorize(caller, task_id, &reference).await? else {
+            return Ok(None);
+        };
+        let restriction = restriction::of(grant.access(), &grant.stack);
+        let local = self.local_digest(&reference, restriction.as_ref()).await?;
+        let is_final = local.is_some() && reference.contains('@');
+        if is_final || !self.images.can_relay(&reference, restriction.as_ref()) {
+            return Ok(local);
+        }
+        match self.images.relay_digest(&reference).await {
+            Ok(digest) => Ok(Some(digest)),
+            Err(error) => local.map(Some).ok_or_else(|| status(error)),
+        }
+    }
+
+    /// Opens a manifest or blob for node `caller`. Fails with `PermissionDenied` unless it is part of the image of that node's
+    /// task.
+    pub async fn open(
+        &self,
+        caller: &str,
+        request: FetchBlobRequest,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, Status> {
+        let FetchBlobRequest { digest, reference, task_id } = request;
+        let grant = self.authorize(caller, task_id, &reference).await?;
+        let grant = grant.ok_or_else(|| denied(caller))?;
+        let restriction = restriction::of(grant.access(), &grant.stack);
+        let is_local = self.images.image_has_blob(&reference, restriction.as_ref(), &digest).await;
+        if is_local.map_err(status)? {
+            let (file, _) = self.images.open_blob(&digest).await.map_err(status)?;
+            return Ok(ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK).boxed());
+        }
+        if !self.images.can_relay(&reference, restriction.as_ref()) {
+            return Err(denied(caller));
+        }
+        self.images.relay_blob(&reference, &digest).await.map_err(|error| match error {
+            ImageError::NotFound(_) => denied(caller),
+            error => status(error),
+        })
+    }
+
+    async fn local_digest(
+        &self,
+        reference: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Option<String>, Status> {
+        match self.images.get_allowed(reference, restriction).await {
+            Ok(image) => Ok(Some(image.digest)),
+            Err(ImageError::NotFound(_) | ImageError::Ambiguous { .. }) => Ok(None),
+            Err(error) => Err(status(error)),
+        }
+    }
+
+    /// Returns the leader's grant; `None` if the task is not the caller's, or runs another image.
+    async fn authorize(
+        &self,
+        caller: &str,
+        task_id: String,
+        reference: &str,
+    ) -> Result<Option<AuthorizeImageResponse>, Status> {
+        let (node_id, reference) = (caller.to_owned(), reference.to_owned());
+        let request = AuthorizeImageRequest { node_id, task_id, reference };
+        let response = timeout(AUTHORIZE_TIMEOUT, self.call_leader(request)).await;
+        let unavailable = |_| Status::unavailable("no manager authorized the request in time");
+        Ok(Some(response.map_err(unavailable)??).filter(|response| response.allowed))
+    }
+
+    async fn call_leader(
+        &self,
+        request: AuthorizeImageRequest,
+    ) -> Result<AuthorizeImageResponse, Status> {
+        loop {
+            let connection = self.session.borrow().connection.clone();
+            if let Some(connection) = connection {
+                let mut client = ImageAuthorizationClient::new(connection.channel);
+                match client.authorize_image(request.clone()).await {
+                    Err(error) if matches!(error.code(), Code::Unavailable | Code::Unknown) => {}
+                    response => return Ok(response?.into_inner()),
+                }
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+fn denied(caller: &str) -> Status {
+    Status::permission_denied(format!("node {caller} may fetch only the images of its own tasks"))
+}

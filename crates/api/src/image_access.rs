@@ -1,0 +1,125 @@
+//! The rule that decides which image repositories an operator may use. Pure.
+//!
+//! It classifies names only. A digest can be written after any name, so the node that runs a task enforces the result.
+
+use crate::generated::{ApiClient, ClientRole, ImageAccess, Service};
+use crate::image::ImageRef;
+
+const DOCKER_HUB: &str = "docker.io";
+/// Characters that end a stack's prefix in a repository name. Compose names built images `STACK-SERVICE`.
+const SEPARATORS: [char; 3] = ['/', '_', '-'];
+
+/// The parts of the cluster state that the rule depends on.
+pub struct ImageRule<'a> {
+    /// Names of the cluster registry, the canonical one first. Empty if there is none.
+    pub registry_hosts: &'a [String],
+    /// Names of the known stacks.
+    pub stacks: Vec<&'a str>,
+}
+
+impl ImageRule<'_> {
+    /// Returns the sources from which the services of `client` may get `image`.
+    pub fn access(&self, client: &ApiClient, image: &ImageRef) -> ImageAccess {
+        if client.role() == ClientRole::Admin {
+            ImageAccess::Any
+        } else if self.is_granted(client, image) || self.is_default(client, image) {
+            ImageAccess::Repository
+        } else {
+            ImageAccess::Registry
+        }
+    }
+
+    /// Returns whether the image's name refers to the cluster registry.
+    pub fn is_in_cluster_registry(&self, image: &ImageRef) -> bool {
+        self.registry_hosts.contains(&image.domain)
+    }
+
+    fn is_granted(&self, client: &ApiClient, image: &ImageRef) -> bool {
+        let name = match self.registry_hosts.first() {
+            Some(host) if self.is_in_cluster_registry(image) => format!("{host}/{}", image.path),
+            _ if image.domain == DOCKER_HUB => hub_name(image).to_owned(),
+            _ => image.familiar_name(),
+        };
+        client.images.iter().any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == *pattern,
+        })
+    }
+
+    /// Returns whether the repository belongs to one of the client's stacks, or is shared by all stacks.
+    fn is_default(&self, client: &ApiClient, image: &ImageRef) -> bool {
+        let is_hub = image.domain == DOCKER_HUB;
+        if !is_hub && !self.is_in_cluster_registry(image) {
+            return false;
+        }
+        let name = if is_hub { hub_name(image) } else { &image.path };
+        let owns = |stack: &&str| {
+            let rest = name.strip_prefix(*stack).filter(|_| !stack.is_empty());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(SEPARATORS))
+        };
+        let stacks = self.stacks.iter().copied().chain(client.stacks.iter().map(String::as_str));
+        match stacks.filter(owns).max_by_key(|stack| stack.len()) {
+            Some(owner) => client.may_change(owner),
+            // A name with a separator may belong to a stack that is not deployed at the moment.
+            None => client.may_change("") || (is_hub && !name.contains(SEPARATORS)),
+        }
+    }
+}
+
+/// Returns the name under which nodes store an image of Docker Hub.
+fn hub_name(image: &ImageRef) -> &str {
+    image.path.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(&image.path)
+}
+
+/// Returns whether `pattern` is a repository name in its short form, or a prefix of one followed by `*`.
+pub fn is_valid_pattern(pattern: &str) -> bool {
+    let example = pattern.strip_suffix('*').map_or(pattern.to_owned(), |start| format!("{start}x"));
+    ImageRef::parse(&example).is_ok_and(|image| image.familiar_name() == example)
+}
+
+impl Service {
+    /// Returns the sources from which the service's tasks may get `image`.
+    pub fn access_to(&self, image: &str) -> ImageAccess {
+        let Some(stored) = self.image_access.get(image) else { return ImageAccess::Any };
+        ImageAccess::try_from(*stored).unwrap_or(ImageAccess::Registry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operator_may_use_own_official_and_granted_repositories() {
+        let hosts = ["localhost:5000".to_owned(), "m1:5000".to_owned()];
+        let rule = ImageRule { registry_hosts: &hosts, stacks: vec!["", "bank", "shop_db"] };
+        let client = ApiClient {
+            role: ClientRole::Operator.into(),
+            stacks: vec!["shop".into()],
+            images: vec!["localhost:5000/base/*".into(), "node-exporter".into()],
+            ..ApiClient::default()
+        };
+        let access = |name: &str| rule.access(&client, &ImageRef::parse(name).unwrap());
+        let allowed = "busybox docker.io/library/nginx:1 shop shop/web:1 shop_web shop-web \
+                       localhost:5000/shop/web m1:5000/shop-web m1:5000/base/java node-exporter:v9";
+        for name in allowed.split(' ') {
+            assert_eq!(access(name), ImageAccess::Repository, "{name}");
+        }
+        let others = "bank bank/private bank_api blog-web shopping/cart shop_db/postgres \
+                      library/shop/web node-exporter2 localhost:5000/busybox m1:5000/bank/api \
+                      localhost:5001/shop/web ghcr.io/shop/web";
+        for name in others.split(' ') {
+            assert_eq!(access(name), ImageAccess::Registry, "{name}");
+        }
+    }
+
+    #[test]
+    fn patterns_are_names_or_prefixes_without_tags() {
+        for pattern in ["*", "nginx", "base/*", "ghcr.io/team/*", "localhost:5000/base-*"] {
+            assert!(is_valid_pattern(pattern), "{pattern}");
+        }
+        for pattern in ["", "nginx:1", "*/web", "docker.io/team/web", "localhost:5000*", "Team"] {
+            assert!(!is_valid_pattern(pattern), "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Streams images from the cluster registry on behalf of nodes that have no credentials for it. Stores nothing.
+//!
+//! Only content that the named image refers to is relayed. The receiver verifies it against its digest.
+
+use std::io;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt};
+
+use super::error::{ImageError, Result};
+use super::list::MAX_LISTED;
+use super::manifest::{Descriptor, Document};
+use super::reference::Reference;
+use super::registry::Registry;
+use super::{ImageStore, Restriction};
+
+impl ImageStore {
+    /// Returns whether `name` is in the cluster registry, and this node may use its credentials for it under the restriction.
+    pub fn can_relay(&self, name: &str, restriction: Option<&Restriction>) -> bool {
+        let access = self.inner.registries.under(restriction);
+        Reference::parse(name).is_ok_and(|reference| access.login(&reference.registry).is_some())
+    }
+
+    /// Returns the digest of the manifest or index that `name` refers to in its registry.
+    pub async fn relay_digest(&self, name: &str) -> Result<String> {
+        Ok(self.relay_source(name).await?.manifest(None).await?.1)
+    }
+
+    /// Opens a manifest or blob of the image `name` in its registry. Fails with [`ImageError::NotFound`] if it is not part of
+    /// that image.
+    pub async fn relay_blob(
+        &self,
+        name: &str,
+        digest: &str,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>> {
+        let registry = self.relay_source(name).await?;
+        // `None` is the document that the name refers to. The entries of an index follow it.
+        let mut pending: Vec<Option<String>> = vec![None];
+        while let Some(next) = pending.pop() {
+            let (bytes, actual) = registry.manifest(next.as_deref()).await?;
+            if actual == digest {
+                return Ok(stream::iter([Ok(bytes)]).boxed());
+            }
+            match Document::parse(&bytes)? {
+                Document::Manifest(manifest) => {
+                    let blob = manifest.blobs().find(|blob| blob.digest == digest).cloned();
+                    if let Some(blob) = blob {
+                        return open(&registry, &blob).await;
+                    }
+                }
+                Document::Index(index) if next.is_none() => {
+                    let entries = index.manifests.into_iter().take(MAX_LISTED);
+                    pending.extend(entries.map(|entry| Some(entry.digest)));
+                }
+                Document::Index(_) => {}
+            }
+        }
+        Err(ImageError::NotFound(digest.to_owned()))
+    }
+
+    async fn relay_source(&self, name: &str) -> Result<Registry> {
+        Registry::for_pull(&self.inner.registries, &Reference::parse(name)?, None, None).await
+    }
+}
+
+async fn open(
+    registry: &Registry,
+    blob: &Descriptor,
+) -> Result<BoxStream<'static, io::Result<Bytes>>> {
+    let chunks = stream::try_unfold(registry.blob(blob, 0).await?, |mut body| async move {
+        let chunk = body.next().await.map_err(io::Error::other)?;
+        Ok(chunk.map(|chunk| (chunk, body)))
+    });
+    Ok(chunks.boxed())
+}

@@ -1,0 +1,146 @@
+//! Access control for the images of tasks that operators define.
+//!
+//! The store shares blobs and unpacked layers between all images, and digests are not secret. Knowing a digest must therefore not
+//! grant access to cached content. A restricted task uses a cached image only if an admin placed it in a repository that the task
+//! may use, or if the task's stack has already received all of its content. Otherwise a source must send the content again.
+
+use std::collections::HashSet;
+
+use super::blobs::{MAX_BLOB, verify};
+use super::catalog::{Record, Records, repository};
+use super::digest::HashingReader;
+use super::error::{Doing, ImageError, Result};
+use super::reference::Reference;
+use super::{Image, ImageStore, Inner, Layer, compression};
+
+/// Size of a tar header in bytes. No archive with content is shorter.
+const TAR_BLOCK: u64 = 512;
+
+/// Limits on the sources of a task's image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restriction {
+    /// The task's stack; empty if it has none.
+    pub stack: String,
+    /// Whether the task may use the images that this node holds in the named repository, and this node's registry credentials.
+    pub repository_allowed: bool,
+}
+
+impl ImageStore {
+    /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the restriction excludes. Ids are not
+    /// accepted under a restriction.
+    pub async fn get_allowed(
+        &self,
+        name: &str,
+        restriction: Option<&Restriction>,
+    ) -> Result<Image> {
+        let (name, restriction) = (name.to_owned(), restriction.cloned());
+        self.with_inner(move |inner| {
+            inner.image(inner.catalog.records().find_allowed(&name, restriction.as_ref())?)
+        })
+        .await
+    }
+
+    /// Returns whether the blob is part of the image that [`Self::get_allowed`] returns, or of the index that `name` refers to.
+    pub async fn image_has_blob(
+        &self,
+        name: &str,
+        restriction: Option<&Restriction>,
+        digest: &str,
+    ) -> Result<bool> {
+        let (name, restriction, digest) =
+            (name.to_owned(), restriction.cloned(), digest.to_owned());
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let record = match records.find_allowed(&name, restriction.as_ref()) {
+                Err(ImageError::NotFound(_)) => return Ok(false),
+                found => found?,
+            };
+            // Only lists that an admin assembled count. An index from a registry can name any manifest.
+            let listed = records.list(&name).map(|index| inner.blobs_of_list(index));
+            let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
+            Ok((is_pinned && record.has_digest(&digest))
+                || inner.blobs_of_record(record).contains(&digest)
+                || listed.is_some_and(|blobs| blobs.contains(&digest)))
+        })
+        .await
+    }
+
+    /// Returns the digests of the blobs that the stack has already received. They need not be sent again.
+    pub async fn stack_blobs(&self, stack: &str) -> Result<HashSet<String>> {
+        let stack = stack.to_owned();
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            Ok(records.of_stack(&stack).flat_map(|record| inner.blobs_of_record(record)).collect())
+        })
+        .await
+    }
+
+    /// Checks the layers of a restricted image against its configuration. Unpacking skips this check for a layer that is already
+    /// unpacked, so a configuration could otherwise claim the layers of another image.
+    pub(super) async fn verify_layers(
+        &self,
+        image: &Image,
+        restriction: Option<&Restriction>,
+    ) -> Result<()> {
+        let Some(restriction) = restriction else { return Ok(()) };
+        let (layers, stack) = (image.layers.clone(), restriction.stack.clone());
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let images = records.of_stack(&stack).filter_map(|record| inner.image(record).ok());
+            let key = |layer: &Layer| (layer.digest.clone(), layer.diff_id.clone());
+            let mut verified: HashSet<_> =
+                images.flat_map(|image| image.layers).map(|layer| key(&layer)).collect();
+            let mut new = layers.iter().filter(|layer| verified.insert(key(layer)));
+            new.try_for_each(|layer| inner.verify_layer(layer))
+        })
+        .await
+    }
+}
+
+impl Records {
+    fn find_allowed(&self, name: &str, restriction: Option<&Restriction>) -> Result<&Record> {
+        let Some(restriction) = restriction else { return self.find(name) };
+        let reference = Reference::parse(name)?;
+        let (tag, wanted) = (reference.familiar(), reference.familiar_name());
+        let is_named = |record: &&Record| match &reference.digest {
+            Some(digest) => record.has_digest(digest),
+            None => record.tags.contains(&tag),
+        };
+        let is_allowed = |record: &&Record| {
+            let mut names = record.tags.iter().chain(&record.digests);
+            let is_in_repository = names.any(|name| repository(name) == wanted)
+                || record.former_repositories.contains(&wanted);
+            record.stacks.contains(&restriction.stack)
+                || (restriction.repository_allowed && is_in_repository)
+        };
+        let found = self.images.iter().filter(is_named).find(is_allowed);
+        found.ok_or_else(|| ImageError::NotFound(name.to_owned()))
+    }
+
+    fn of_stack<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Record> {
+        self.images.iter().filter(move |record| record.stacks.contains(stack))
+    }
+}
+
+impl Inner {
+    /// Returns the digests of an image's manifest, configuration and layers; none if the manifest is unreadable.
+    fn blobs_of_record(&self, record: &Record) -> Vec<String> {
+        let Ok(manifest) = self.manifest(&record.digest) else { return Vec::new() };
+        manifest.blobs().map(|blob| &blob.digest).chain([&record.digest]).cloned().collect()
+    }
+
+    fn verify_layer(&self, layer: &Layer) -> Result<()> {
+        let doing = || format!("read layer {}", layer.digest);
+        let (file, _) = self.blobs.open_blob(&layer.digest)?;
+        let (plain, _) = compression::plain(file).doing(doing)?;
+        let (actual, size) = HashingReader::new(plain, MAX_BLOB).finish().doing(doing)?;
+        // A chain id is the digest of a short text. As a base layer, that text would select another image's unpacked layer.
+        if (1..TAR_BLOCK).contains(&size) {
+            return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
+        }
+        verify(&format!("the uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
+    }
+}
+
+#[cfg(test)]
+mod tests;

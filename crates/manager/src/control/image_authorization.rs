@@ -1,0 +1,38 @@
+//! Tells a node whether another node may fetch an image from it. Workers do not know each other's tasks, so the leader decides.
+
+use swarm_api::{
+    AuthorizeImageRequest, AuthorizeImageResponse, Node, Task, image_authorization_server, stack,
+};
+use swarm_raft_store::{Store, View};
+use tonic::{Request, Response, Status};
+
+/// Serves [`ImageAuthorization`](image_authorization_server::ImageAuthorization).
+pub struct ImageAuthorizationService {
+    pub store: Store,
+}
+
+#[tonic::async_trait]
+impl image_authorization_server::ImageAuthorization for ImageAuthorizationService {
+    async fn authorize_image(
+        &self,
+        request: Request<AuthorizeImageRequest>,
+    ) -> Result<Response<AuthorizeImageResponse>, Status> {
+        Ok(Response::new(authorize(&self.store.view(), request.get_ref())))
+    }
+}
+
+fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResponse {
+    // A node reports the state of its own tasks, so the desired state must be checked too.
+    let task = view.get::<Task>(&request.task_id).filter(|task| {
+        task.node_id == request.node_id
+            && view.get::<Node>(&task.node_id).is_some()
+            && task.is_wanted()
+            && !task.is_terminal()
+            && task.container().is_some_and(|container| container.image == request.reference)
+    });
+    task.map_or_else(AuthorizeImageResponse::default, |task| AuthorizeImageResponse {
+        allowed: true,
+        access: task.image_access,
+        stack: stack::of(task.service_annotations.as_ref()).to_owned(),
+    })
+}

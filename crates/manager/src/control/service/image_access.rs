@@ -1,0 +1,88 @@
+//! Records who selected a service's image, so that nodes can restrict the sources of an operator's image.
+//!
+//! The record is kept per image reference for as long as a rollback can return to it. An unchanged image keeps its record, no
+//! matter who updates the service.
+
+use swarm_api::image::ImageRef;
+use swarm_api::image_access::ImageRule;
+use swarm_api::{ApiClient, ClientRole, ImageAccess, Service, ServiceSpec, stack};
+use swarm_raft_store::View;
+
+use crate::control::context::{ControlContext, stored_cluster};
+use crate::error::ApiError;
+
+/// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
+///
+/// Fails if an operator selects a repository of the cluster registry that is not allowed.
+pub fn record(
+    context: &ControlContext,
+    view: &View,
+    service: &mut Service,
+    is_rollback: bool,
+) -> Result<(), ApiError> {
+    let stored = view.get::<Service>(&service.id);
+    let current = stored.and_then(|stored| images(stored).next());
+    let image = images(service).next().unwrap_or_default().to_owned();
+    if current != Some(&image) {
+        match context.client.as_ref().filter(|client| client.role() != ClientRole::Admin) {
+            Some(operator) => restrict(operator, view, stored, service, &image)?,
+            None if is_rollback => {}
+            None => drop(service.image_access.remove(&image)),
+        }
+    }
+    let mut access = std::mem::take(&mut service.image_access);
+    access.retain(|image, _| images(service).any(|known| known == image));
+    service.image_access = access;
+    Ok(())
+}
+
+fn restrict(
+    operator: &ApiClient,
+    view: &View,
+    stored: Option<&Service>,
+    service: &mut Service,
+    image: &str,
+) -> Result<(), ApiError> {
+    let parsed = ImageRef::parse(image).map_err(|error| ApiError::Invalid(error.to_string()))?;
+    let current = stored.and_then(|stored| ImageRef::parse(images(stored).next()?).ok());
+    let is_same_repository =
+        current.is_some_and(|it| it.domain == parsed.domain && it.path == parsed.path);
+    if stored.is_some() && !is_same_repository {
+        // They may be an admin's, and give access to more than the repository they were stored for.
+        service.registry_auth = None;
+    }
+    if stored.is_some_and(|stored| images(stored).any(|known| known == image)) {
+        return Ok(());
+    }
+    let rule = rule(view)?;
+    let access = rule.access(operator, &parsed);
+    let is_foreign = access == ImageAccess::Registry && rule.is_in_cluster_registry(&parsed);
+    if is_foreign && !is_same_repository {
+        return Err(ApiError::Denied(format!(
+            "client {} is not allowed to use repository {} of the cluster registry: use a name \
+             with the stack's prefix, or ask an admin to allow it with 'client create --image'",
+            operator.name,
+            parsed.familiar_name()
+        )));
+    }
+    service.image_access.insert(image.to_owned(), access.into());
+    Ok(())
+}
+
+fn rule(view: &View) -> Result<ImageRule<'_>, ApiError> {
+    let cluster = stored_cluster(view)?;
+    let deployed = view.all::<Service>().filter_map(|service| service.spec.as_ref());
+    let deployed = deployed.map(|spec| stack::of(spec.annotations.as_ref()));
+    let assigned = cluster.api_clients.iter().flat_map(|client| &client.stacks);
+    Ok(ImageRule {
+        registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),
+        stacks: deployed.chain(assigned.map(String::as_str)).collect(),
+    })
+}
+
+/// Returns the images of all specs of a service, the current one first.
+fn images(service: &Service) -> impl Iterator<Item = &str> {
+    let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
+    let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
+    specs.filter_map(ServiceSpec::container).map(|container| container.image.as_str())
+}

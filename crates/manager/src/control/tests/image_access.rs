@@ -1,0 +1,85 @@
+//! The image restrictions that are stored with an operator's services.
+
+use super::services::{make, spec, update_of};
+use super::*;
+
+/// Returns the contexts of an admin and of an operator of the stack `shop`.
+async fn contexts() -> (ControlContext, ControlContext) {
+    let admin = context().await;
+    let mut operator =
+        ControlContext::new(admin.store.clone(), Managers::Standalone, admin.clock.clone());
+    operator.client = Some(ApiClient {
+        name: "ci".into(),
+        role: ClientRole::Operator.into(),
+        stacks: vec!["shop".into()],
+        ..ApiClient::default()
+    });
+    (admin, operator)
+}
+
+fn running(image: &str) -> ServiceSpec {
+    let mut spec = spec("shop_web");
+    let labels = &mut spec.annotations.as_mut().unwrap().labels;
+    labels.insert(stack::NAMESPACE_LABEL.into(), "shop".into());
+    let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
+    container.image = image.into();
+    container.set_userns(Userns::Private);
+    spec
+}
+
+fn stored(context: &ControlContext) -> Service {
+    context.store.view().resolve::<Service>("shop_web").unwrap().clone()
+}
+
+async fn set_image(context: &ControlContext, image: &str) -> ImageAccess {
+    service::update(context, update_of(&stored(context), running(image))).await.unwrap();
+    stored(context).access_to(image)
+}
+
+#[tokio::test]
+async fn restriction_follows_the_client_that_selected_the_image() {
+    let (admin, operator) = contexts().await;
+    make(&admin, running("bank/private:1")).await.unwrap();
+    assert_eq!(set_image(&operator, "bank/private:1").await, ImageAccess::Any);
+    assert_eq!(set_image(&operator, "shop/web:1").await, ImageAccess::Repository);
+    assert_eq!(set_image(&operator, "bank/private:2").await, ImageAccess::Registry);
+    assert_eq!(set_image(&admin, "bank/private:2").await, ImageAccess::Registry);
+    assert_eq!(set_image(&admin, "bank/private:3").await, ImageAccess::Any);
+    let rollback = UpdateServiceRequest {
+        rollback: true,
+        ..update_of(&stored(&admin), ServiceSpec::default())
+    };
+    service::update(&admin, rollback).await.unwrap();
+    assert_eq!(stored(&admin).access_to("bank/private:2"), ImageAccess::Registry);
+}
+
+#[tokio::test]
+async fn operator_cannot_use_stored_credentials_for_another_repository() {
+    let (admin, operator) = contexts().await;
+    let registry_auth = Some(RegistryAuth {
+        registry: "r.example".into(),
+        username: "admin".into(),
+        password: "hidden".into(),
+        ..RegistryAuth::default()
+    });
+    let request = CreateServiceRequest { spec: Some(running("r.example/web:1")), registry_auth };
+    service::create(&admin, request).await.unwrap();
+    set_image(&operator, "r.example/web:2").await;
+    assert!(stored(&admin).registry_auth.is_some());
+    set_image(&operator, "r.example/bank:1").await;
+    assert!(stored(&admin).registry_auth.is_none());
+}
+
+#[tokio::test]
+async fn operator_is_denied_other_repositories_of_the_cluster_registry() {
+    let (admin, operator) = contexts().await;
+    let registry = Some(ClusterRegistry {
+        hosts: vec!["localhost:5000".into()],
+        auth: Some(RegistryAuth { username: "swarm".into(), ..RegistryAuth::default() }),
+        ..ClusterRegistry::default()
+    });
+    registry::set(&admin, SetRegistryRequest { registry }).await.unwrap();
+    let error = make(&operator, running("localhost:5000/bank/api:1")).await.unwrap_err();
+    assert!(matches!(error, ApiError::Denied(_)), "{error}");
+    make(&operator, running("localhost:5000/shop/web:1")).await.unwrap();
+}

@@ -1,0 +1,239 @@
+//! Images as a trust boundary: who can define a name, and which images workers and operators can read.
+
+use std::fs;
+use std::process::Command;
+
+use support::{Cluster, Outcome, Registry, binary, busybox, eventually};
+use swarm_api::dispatcher_client::DispatcherClient;
+use swarm_api::peer_client::PeerClient;
+use swarm_api::{FetchBlobRequest, FindImageRequest, SessionRequest};
+use swarm_ca::{Credentials, Identity};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tonic::Code;
+
+/// Runs `swarmctl LINE` on a node. Words are separated by spaces.
+fn ctl(cluster: &Cluster, node: &str, line: &str) -> Outcome {
+    cluster.ctl(node, &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Builds an image on m1 that has its own name in the file `/name`, and returns its id.
+fn build(cluster: &Cluster, name: &str) -> String {
+    let context = TempDir::new().unwrap();
+    fs::write(context.path().join("Dockerfile"), "FROM busybox\nCOPY name /\n").unwrap();
+    fs::write(context.path().join("name"), format!("{name}\n")).unwrap();
+    ctl(cluster, "m1", &format!("build -t {name} {}", context.path().display())).ok();
+    ctl(cluster, "m1", &format!("image inspect --format {{{{.Id}}}} {name}")).ok()
+}
+
+fn image_of(cluster: &Cluster, service: &str) -> String {
+    let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
+    cluster.ctl("m1", &["service", "inspect", "--format", format, service]).ok()
+}
+
+/// Returns the digest that an admin's service with this image is pinned to.
+fn digest_of(cluster: &Cluster, image: &str) -> String {
+    cluster.create("m1", &["--name", "probe", "--replicas", "0", image]);
+    let pinned = image_of(cluster, "probe");
+    ctl(cluster, "m1", "service rm probe").ok();
+    pinned.split_once('@').expect(&pinned).1.to_owned()
+}
+
+/// Starts a service with one task on `node`, and returns the task's image reference and id.
+fn start_task(cluster: &Cluster, node: &str, flags: &str) -> (String, String) {
+    let name = format!("on-{node}");
+    let line = format!("--name {name} --constraint node.hostname=={node} {flags} sleep 1000");
+    cluster.create("m1", &line.split(' ').collect::<Vec<_>>());
+    cluster.wait_running("m1", &name, 1);
+    let tasks = format!("service ps -q --no-trunc --filter desired-state=running {name}");
+    (image_of(cluster, &name), ctl(cluster, "m1", &tasks).ok())
+}
+
+/// An attacker who holds a worker's certificate.
+struct Worker<'a> {
+    cluster: &'a Cluster,
+    credentials: Credentials,
+    runtime: Runtime,
+}
+
+impl<'a> Worker<'a> {
+    fn new(cluster: &'a Cluster, node: &str) -> Self {
+        let directory = cluster.state_dir(node).join("cluster/certificates");
+        let credentials = Credentials::new(Identity::load(&directory).unwrap().unwrap());
+        Self { cluster, credentials, runtime: Runtime::new().unwrap() }
+    }
+
+    fn peer(&self, node: &str) -> PeerClient<tonic::transport::Channel> {
+        let id = ctl(self.cluster, "m1", &format!("node inspect --format {{{{.ID}}}} {node}")).ok();
+        let address = format!("{}:2377", self.cluster.address(node));
+        let _runtime = self.runtime.enter();
+        PeerClient::new(self.credentials.peer_channel(&address, &id).unwrap())
+    }
+
+    fn finds(&self, node: &str, reference: &str, task_id: &str) -> bool {
+        let request = FindImageRequest { reference: reference.into(), task_id: task_id.into() };
+        let response = self.runtime.block_on(self.peer(node).find_image(request));
+        response.is_ok_and(|response| response.get_ref().found)
+    }
+
+    fn fetch(&self, node: &str, digest: &str, (reference, task_id): &(String, String)) -> Code {
+        let (digest, reference, task_id) = (digest.into(), reference.clone(), task_id.clone());
+        let request = FetchBlobRequest { digest, reference, task_id };
+        let response = self.runtime.block_on(self.peer(node).fetch_blob(request));
+        response.map_or_else(|status| status.code(), |_| Code::Ok)
+    }
+
+    /// Opens a session as the worker, and returns whether it receives a login for the cluster registry.
+    fn receives_registry_login(&self) -> bool {
+        self.runtime.block_on(async {
+            let address = format!("{}:2377", self.cluster.address("m1"));
+            let mut client = DispatcherClient::new(self.credentials.channel(&address).unwrap());
+            let mut session = client.session(SessionRequest::default()).await.unwrap().into_inner();
+            session.message().await.unwrap().unwrap().registry.unwrap().auth.is_some()
+        })
+    }
+}
+
+#[test]
+fn reference_with_a_digest_creates_no_tag_by_peer_fetch_or_pull() {
+    let cluster = Cluster::new(1, 1);
+    let registry = Registry::start(&cluster, "m1").expect("docker-registry is installed");
+    let original = registry.push(&busybox(), "app", "1");
+    let digest = digest_of(&cluster, &original);
+    // m1 pulls it from the registry on its loopback address, and w1 fetches it from m1.
+    let forged = original.replace("app:1", "app:v9");
+    start_task(&cluster, "m1", &format!("{forged}@{digest}"));
+    start_task(&cluster, "w1", &format!("node-exporter:v9@{digest}"));
+    for node in ["m1", "w1"] {
+        for tag in [forged.as_str(), "node-exporter:v9"] {
+            ctl(&cluster, node, &format!("image inspect {tag}")).refused();
+        }
+    }
+
+    // A tag on a worker does not decide what an admin runs on a manager either.
+    cluster.load_busybox("w1");
+    ctl(&cluster, "w1", "image tag busybox 127.0.0.1:5000/tool:1").ok();
+    ctl(&cluster, "m1", "run --rm 127.0.0.1:5000/tool:1 true").refused();
+}
+
+#[test]
+fn managers_and_workers_serve_a_node_only_the_images_of_its_tasks() {
+    let cluster = Cluster::with_busybox(1, 2);
+    let (private_id, own_id) = (build(&cluster, "bank/private:1"), build(&cluster, "shop/web:1"));
+    let own = start_task(&cluster, "w1", "shop/web:1");
+    let foreign = start_task(&cluster, "w2", "bank/private:1");
+    let worker = Worker::new(&cluster, "w1");
+    assert!(worker.finds("m1", &own.0, &own.1));
+    assert_eq!(worker.fetch("m1", &own_id, &own), Code::Ok);
+    for node in ["m1", "w2"] {
+        for reference in ["bank/private:1", &foreign.0, &private_id] {
+            for task in ["", &own.1, &foreign.1] {
+                assert!(!worker.finds(node, reference, task), "{node} {reference} {task}");
+            }
+        }
+        let mixed = (foreign.0.clone(), own.1.clone());
+        for task in [&own, &foreign, &mixed, &Default::default()] {
+            assert_eq!(worker.fetch(node, &private_id, task), Code::PermissionDenied, "{task:?}");
+        }
+    }
+    // w2 does serve the image to the node that has the task, and only for as long as it has it.
+    let owner = Worker::new(&cluster, "w2");
+    assert_eq!(owner.fetch("w2", &private_id, &foreign), Code::Ok);
+    ctl(&cluster, "m1", "service rm on-w2").ok();
+    eventually("the image is no longer served", || {
+        match owner.fetch("m1", &private_id, &foreign) {
+            Code::PermissionDenied => Ok(()),
+            code => Err(code.to_string()),
+        }
+    });
+}
+
+#[test]
+fn worker_only_pulls_its_own_images_from_the_cluster_registry_until_removed() {
+    let cluster = Cluster::with_busybox(1, 1);
+    ctl(&cluster, "m1", "registry create").ok();
+    let (own, private) = ("localhost:5000/shop/web:1", "localhost:5000/shop/web:private");
+    let [own_id, private_id] = [own, private].map(|name| {
+        let id = build(&cluster, name);
+        ctl(&cluster, "m1", &format!("push {name}")).ok();
+        // Only the registry has it from now on.
+        ctl(&cluster, "m1", &format!("image rm {name}")).ok();
+        id
+    });
+    let task = start_task(&cluster, "w1", &format!("--no-resolve-image {own}"));
+
+    let error = ctl(&cluster, "w1", &format!("push {own}")).refused();
+    assert!(error.contains("workers cannot push to the cluster registry"), "{error}");
+    let error = ctl(&cluster, "w1", &format!("pull {private}")).refused();
+    assert!(error.contains("only managers have credentials"), "{error}");
+    for method in ["POST /v2/shop/web/blobs/uploads/", "DELETE /v2/shop/web/manifests/1"] {
+        let (method, path) = method.split_once(' ').unwrap();
+        let curl = "curl -sk --noproxy '*' -m 20 -o /dev/null -w '%{http_code}'";
+        let line = format!("{curl} -X {method} https://127.0.0.1:5000{path}");
+        assert_eq!(cluster.on_host("w1", &line).ok(), "401");
+    }
+    let format = "{{.Spec.TaskTemplate.Placement.Constraints}}";
+    let placement = cluster.ctl("m1", &["service", "inspect", "--format", format, "registry"]).ok();
+    assert!(placement.contains("manager"), "{placement}");
+
+    let worker = Worker::new(&cluster, "w1");
+    assert_eq!(worker.fetch("m1", &own_id, &task), Code::Ok);
+    assert_eq!(worker.fetch("m1", &private_id, &task), Code::PermissionDenied);
+    assert!(!worker.receives_registry_login());
+    ctl(&cluster, "m1", "node rm --force w1").ok();
+    assert_ne!(worker.fetch("m1", &own_id, &task), Code::Ok);
+}
+
+#[test]
+fn operator_runs_only_images_of_allowed_repositories() {
+    let cluster = Cluster::with_flags(1, 1, "--docker-api-tcp 0.0.0.0:2376");
+    let private_id = build(&cluster, "bank/private:1");
+    build(&cluster, "shop/web:1");
+    build(&cluster, "base/java:1");
+    let registry = Registry::start(&cluster, "m1").expect("docker-registry is installed");
+    let public = registry.push(&busybox(), "public", "1");
+    let home = TempDir::new().unwrap();
+    let certificates = home.path().join("ci");
+    let flags = format!("--stack shop --image base/* --output {}", certificates.display());
+    ctl(&cluster, "m1", &format!("client create --role operator {flags} ci")).ok();
+    let operator = |line: &str| {
+        let mut command = Command::new(binary("swarmctl"));
+        command.args(["--host", &format!("tcp://{}:2376", cluster.address("m1"))]);
+        command.env("SWARM_CERT_PATH", &certificates).env("SWARM_CONFIG", home.path());
+        Outcome::of(command.args(line.split(' ')))
+    };
+    eventually("the operator is served", || {
+        let outcome = operator("service ls");
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    });
+    let create = |name: &str, node: &str, image: &str| {
+        operator(&format!(
+            "service create -d --label com.docker.stack.namespace=shop --name shop_{name} \
+             --restart-condition none --constraint node.hostname=={node} {image} cat /name"
+        ))
+    };
+
+    let digest = digest_of(&cluster, "bank/private:1");
+    let disguised = [format!("shop/web:1@{digest}"), format!("{public}@{digest}")];
+    let attacks = ["bank/private:1", &disguised[0], &disguised[1], &private_id];
+    for (index, image) in attacks.into_iter().enumerate() {
+        let error = create("resolved", "m1", image).refused();
+        assert!(error.contains("operators are not allowed to use"), "{error}");
+        // m1 has the image in its cache, and w1 would fetch it from there.
+        for node in ["m1", "w1"] {
+            create(&format!("{node}{index}"), node, &format!("--no-resolve-image {image}")).ok();
+        }
+    }
+    for (name, image) in [("own", "shop/web:1"), ("granted", "--no-resolve-image base/java:1")] {
+        create(name, "w1", image).ok();
+        cluster.wait_logged("m1", &format!("shop_{name}"), image.rsplit(' ').next().unwrap());
+    }
+    ctl(&cluster, "w1", "image inspect base/java:1").refused();
+    create("public", "m1", &public).ok();
+    cluster.wait_logged("m1", "shop_public", "No such file");
+    for index in 0..attacks.len() {
+        for node in ["m1", "w1"] {
+            cluster.wait_error("m1", &format!("shop_{node}{index}"), "is allowed to use");
+        }
+    }
+}
