@@ -13,7 +13,7 @@ use swarm_raft_store::{Transaction, View};
 use crate::error::ApiError;
 
 pub mod dns_scope;
-mod ownership;
+pub mod ownership;
 pub mod quota;
 mod service;
 pub mod update;

@@ -5,10 +5,11 @@
 
 use swarm_api::image::ImageRef;
 use swarm_api::image_access::ImageRule;
-use swarm_api::{ApiClient, ClientRole, ImageAccess, Service, ServiceSpec, stack};
+use swarm_api::{ApiClient, ClientRole, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;
 
 use crate::control::context::{ControlContext, stored_cluster};
+use crate::control::operator::ownership::Stacks;
 use crate::error::ApiError;
 
 /// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
@@ -71,12 +72,9 @@ fn restrict(
 
 fn rule(view: &View) -> Result<ImageRule<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
-    let deployed = view.all::<Service>().filter_map(|service| service.spec.as_ref());
-    let deployed = deployed.map(|spec| stack::of(spec.annotations.as_ref()));
-    let assigned = cluster.api_clients.iter().flat_map(|client| &client.stacks);
     Ok(ImageRule {
         registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),
-        stacks: deployed.chain(assigned.map(String::as_str)).collect(),
+        stacks: Stacks::of(view).nested_in("").collect(),
     })
 }
 
