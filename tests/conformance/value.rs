@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use swarm_api::image::ImageRef;
 use swarm_api::mount::{self, Type};
 use swarm_api::port::{self, protocol_name};
-use swarm_api::template::{self, Context};
+use swarm_api::template::{Context, Expander};
 use swarm_api::{Mount, PortConfig, PublishMode, duration, name, size};
 use swarm_ca::JoinToken;
 
@@ -105,8 +105,8 @@ fn expand(case: &Case) -> Answer {
     };
     let context = context(case.input.get("context").unwrap_or(&Value::Null));
     let expanded = match field {
-        "Env" => template::expand_env(text, &context),
-        _ => template::expand(text, &context),
+        "Env" => Expander::new(&context).env(text),
+        _ => Expander::new(&context).value(text),
     };
     match expanded {
         Ok(text) => Answer::Is(json!(text)),

@@ -71,3 +71,19 @@ fn a_connection_that_asks_nothing_is_ended_and_takes_no_place_from_others() {
     assert!(said.stdout.contains("ended") && !said.stdout.contains("ended 124"), "{said:?}");
     cluster.ctl("m1", &["node", "ls"]).ok();
 }
+
+#[test]
+fn templates_that_amplify_a_label_are_rejected() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let label = format!("--label=a={}", "x".repeat(100_000));
+    let create = |name: &str, variables: &[String]| {
+        let mut args = vec!["service", "create", "-d", "--restart-condition=none", "--name", name];
+        args.extend(variables.iter().chain([&label]).map(String::as_str));
+        cluster.ctl("m1", &[&args[..], &["busybox", "true"]].concat())
+    };
+    let arguments = format!("--env=A={{{{if or{}}}}}x{{{{end}}}}", " .Service.Labels".repeat(1000));
+    assert!(create("arguments", &[arguments]).refused().contains("too complex"));
+    let variable = |index| format!("--env=A{index}={{{{.Service.Labels.a}}}}");
+    create("variables", &(0..100).map(variable).collect::<Vec<_>>()).ok();
+    cluster.wait_error("m1", "variables", "exceed their limit");
+}

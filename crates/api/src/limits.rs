@@ -10,6 +10,8 @@ pub const ERROR_BYTES: usize = 4 << 10;
 pub const SECRET_BYTES: usize = 500 << 10;
 /// A config has fewer bytes than this.
 pub const CONFIG_BYTES: usize = 1000 << 10;
+/// Maximum total bytes of the secrets and configs of one task. Each reference is a copy in the memory of the node.
+pub const TASK_FILE_BYTES: usize = 16 << 20;
 /// Most tasks of a replicated service. More than any cluster can run are a typing error.
 pub const REPLICAS: u64 = 1_000_000;
 /// Target of autoscaling, in percent of the reserved CPUs.

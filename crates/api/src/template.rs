@@ -4,17 +4,26 @@
 //!
 //! The part of Go's text/template that such values need: look-ups, texts, conditions, comparisons. What is for another
 //! program is written as a text: `{{"{{ .Extension }}"}}`.
+//!
+//! Templates are untrusted input that the daemon evaluates. The parser limits their size, and all templates of a task share the
+//! budget of one [`Expander`].
 
 mod fill;
 mod parse;
 mod syntax;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+
+use self::fill::Evaluation;
+use self::syntax::Template;
 
 /// The driver that configs and secrets name which are templates.
 pub const DRIVER: &str = "golang";
-/// Longest result: templates in files may repeat large secrets.
-const MAX_LENGTH: usize = 4 << 20;
+/// Bytes that the placeholders of one task may read, compare and print in total.
+const TASK_BUDGET: usize = 4 << 20;
+/// The share of that budget for the hostname, which managers also expand for every task.
+const HOSTNAME_BUDGET: usize = 64 << 10;
 
 /// Values of the placeholders.
 #[derive(Debug, Clone, Default)]
@@ -42,7 +51,7 @@ pub struct Context {
 }
 
 /// Additional functions of templates in configs and secrets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Source {
     /// `{{env "NAME"}}`: a variable of the container.
     Env,
@@ -82,9 +91,17 @@ pub enum TemplateError {
     /// Data that is no UTF-8.
     #[error("it is not UTF-8 text")]
     NotText,
-    /// The result is too long.
-    #[error("the result is longer than {max} bytes", max = MAX_LENGTH)]
-    TooLong,
+    /// The templates exceed their budget, in bytes.
+    #[error("the templates of the task exceed their limit of {0} bytes of substituted values")]
+    OverBudget(usize),
+    /// The template exceeds a limit of the parser.
+    #[error("the template is too complex: {what} can have at most {max} tokens")]
+    TooComplex {
+        /// The part that is limited.
+        what: &'static str,
+        /// The limit.
+        max: usize,
+    },
 }
 
 /// How to write a placeholder that must not be filled in.
@@ -93,9 +110,60 @@ fn escaped(inside: &str) -> String {
     format!("{{{{{quote}{{{{{inside}}}}}{quote}}}}}")
 }
 
-/// Fills in every placeholder of `template`.
-pub fn expand(template: &str, context: &Context) -> Result<String, TemplateError> {
-    parse::value(template)?.fill(context, &|_, _| None)
+/// Returns the data for `env`, `secret` or `config` in a templated file.
+pub type Lookup<'f, 'v> = &'f dyn Fn(Source, &str) -> Option<&'v [u8]>;
+
+/// Expands the templates of one task within a shared budget.
+pub struct Expander<'a> {
+    context: &'a Context,
+    budget: usize,
+    spent: Cell<usize>,
+}
+
+impl<'a> Expander<'a> {
+    /// Creates an expander with the full budget of a task.
+    pub fn new(context: &'a Context) -> Self {
+        Self { context, budget: TASK_BUDGET, spent: Cell::new(0) }
+    }
+
+    /// Expands a value such as a mount source.
+    pub fn value(&self, template: &str) -> Result<String, TemplateError> {
+        self.render(&parse::value(template)?, &|_, _| None)
+    }
+
+    /// Expands the value of `NAME=VALUE`. The name is not a template.
+    pub fn env(&self, entry: &str) -> Result<String, TemplateError> {
+        match entry.split_once('=') {
+            Some((name, value)) => Ok(format!("{name}={}", self.value(value)?)),
+            None => Ok(entry.to_owned()),
+        }
+    }
+
+    /// Expands a hostname. The caller validates the result.
+    pub fn hostname(&self, template: &str) -> Result<String, TemplateError> {
+        let share = Self { budget: HOSTNAME_BUDGET, ..Self::new(self.context) };
+        let hostname = share.value(template)?;
+        self.charge(share.spent.get()).map(|()| hostname)
+    }
+
+    /// Expands the data of a config or secret.
+    pub fn file(&self, template: &str, lookup: Lookup<'_, '_>) -> Result<String, TemplateError> {
+        self.render(&parse::file(template)?, lookup)
+    }
+
+    fn render(&self, template: &Template, lookup: Lookup<'_, '_>) -> Result<String, TemplateError> {
+        let mut out = String::new();
+        Evaluation { expander: self, lookup }.render(&template.pieces, &mut out)?;
+        Ok(out)
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), TemplateError> {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        match self.spent.get() <= self.budget {
+            true => Ok(()),
+            false => Err(TemplateError::OverBudget(self.budget)),
+        }
+    }
 }
 
 /// Whether `template` can be filled in, whatever the context is.
@@ -106,23 +174,6 @@ pub fn check(template: &str) -> Result<(), TemplateError> {
 /// `template` with an `x` for each placeholder, to check a name before its placeholders are filled in.
 pub fn outline(template: &str) -> Result<String, TemplateError> {
     parse::value(template).map(|template| template.outline())
-}
-
-/// Fills in the value of `NAME=VALUE`; the name is left as it is.
-pub fn expand_env(entry: &str, context: &Context) -> Result<String, TemplateError> {
-    match entry.split_once('=') {
-        Some((name, value)) => Ok(format!("{name}={}", expand(value, context)?)),
-        None => Ok(entry.to_owned()),
-    }
-}
-
-/// Fills in a config or secret. `look_up` answers the additional functions of such templates.
-pub fn expand_file(
-    template: &str,
-    context: &Context,
-    look_up: &dyn Fn(Source, &str) -> Option<String>,
-) -> Result<String, TemplateError> {
-    parse::file(template)?.fill(context, look_up)
 }
 
 /// Whether the data of a config or secret is a valid template. Whether the service has all secrets that it names is not
@@ -144,6 +195,14 @@ mod tests {
             node_hostname: "edge".into(),
             ..Context::default()
         }
+    }
+
+    fn expand(template: &str, context: &Context) -> Result<String, TemplateError> {
+        Expander::new(context).value(template)
+    }
+
+    fn with_large_label() -> Context {
+        Context { service_labels: [("a".to_owned(), "x".repeat(200_000))].into(), ..context() }
     }
 
     #[test]
@@ -173,7 +232,7 @@ mod tests {
 
     #[test]
     fn only_the_value_of_a_variable_is_filled_in() {
-        let entry = expand_env("{{.NotExpanded}}=x{{.Task.Slot}}", &context());
+        let entry = Expander::new(&context()).env("{{.NotExpanded}}=x{{.Task.Slot}}");
         assert_eq!(entry.unwrap(), "{{.NotExpanded}}=x10");
     }
 
@@ -204,9 +263,9 @@ mod tests {
     fn files_may_ask_for_more() {
         let look_up = |source, name: &str| {
             let known = [(Source::Env, "X"), (Source::Secret, "key")].contains(&(source, name));
-            known.then(|| "there".to_owned())
+            known.then_some(&b"there"[..])
         };
-        let filled = |template: &str| expand_file(template, &context(), &look_up);
+        let filled = |template: &str| Expander::new(&context()).file(template, &look_up);
         assert_eq!(filled("x={{env \"X\"}}{{env \"NOPE\"}}").as_deref(), Ok("x=there"));
         assert_eq!(filled("{{secret \"key\"}} {{.Task.Slot}}").as_deref(), Ok("there 10"));
         let missing = filled("{{config \"key\"}}").unwrap_err().to_string();
@@ -215,12 +274,39 @@ mod tests {
     }
 
     #[test]
-    fn a_result_has_an_end() {
-        let long = "x".repeat(1 << 20);
-        let look_up = |_, _: &str| Some(long.clone());
-        let template = "{{env \"X\"}}".repeat(5);
-        let error = expand_file(&template, &context(), &look_up).unwrap_err();
-        assert_eq!(error, TemplateError::TooLong);
+    fn lookups_are_charged_even_if_they_print_nothing() {
+        let long = vec![b'x'; 1 << 20];
+        let look_up = |_, _: &str| Some(long.as_slice());
+        for action in ["{{env \"X\"}}", "{{if secret \"s\"}}{{end}}"] {
+            let error = Expander::new(&context()).file(&action.repeat(5), &look_up).unwrap_err();
+            assert_eq!(error, TemplateError::OverBudget(TASK_BUDGET), "{action}");
+        }
+    }
+
+    #[test]
+    fn arguments_and_placeholders_are_limited() {
+        let or = |count| format!("{{{{if or{}}}}}x{{{{end}}}}", " .Service.Labels".repeat(count));
+        assert_eq!(expand(&or(200), &with_large_label()).as_deref(), Ok("x"));
+        for template in [or(4000), or(200).repeat(300), "{{1}}".repeat(100_000)] {
+            assert!(matches!(check(&template), Err(TemplateError::TooComplex { .. })));
+        }
+    }
+
+    #[test]
+    fn all_templates_of_a_task_share_one_budget() {
+        let context = with_large_label();
+        for entry in [
+            "A={{.Service.Labels.a}}",
+            "A={{.Service.Labels}}",
+            "A={{if eq .Service.Labels .Service.Labels}}{{end}}",
+            "A={{index .Service.Labels .Service.Labels.a}}",
+        ] {
+            let expander = Expander::new(&context);
+            let expanded = (0..100).take_while(|_| expander.env(entry).is_ok()).count();
+            assert!((1..=TASK_BUDGET / 200_000).contains(&expanded), "{entry}: {expanded}");
+        }
+        let error = Expander::new(&context).hostname("{{.Service.Labels.a}}").unwrap_err();
+        assert_eq!(error, TemplateError::OverBudget(HOSTNAME_BUDGET));
     }
 
     #[test]

@@ -159,7 +159,8 @@ impl Draft {
     fn texts(&self) -> usize {
         let config = &self.config;
         let lists = [&config.env, &config.cmd, &config.entrypoint, &config.shell, &config.on_build];
-        let texts = lists.into_iter().flatten().map(String::len);
+        let others = config.volumes.keys().chain([&config.user, &config.working_dir]);
+        let texts = lists.into_iter().flatten().chain(others).map(String::len);
         let pairs = config.labels.iter().chain(&self.arguments);
         texts.chain(pairs.map(|(name, value)| name.len() + value.len())).sum()
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use swarm_dockerfile::{Base, Instruction, Planned, Step, trigger};
+use swarm_dockerfile::{Base, Budget, Instruction, Planned, Step, trigger};
 use swarm_engine::image::{
     Image, ImageError, Layer, Platform, PullOptions, Reference, Step as Known, Tree,
 };
@@ -230,9 +230,11 @@ impl Stage {
         let before = self.draft.history.last().map_or("", |entry| &entry.comment);
         let mut key = Key::of("change").with(self.draft.chain()).with(before);
         if let Instruction::Arg(arguments) = &instruction {
+            let budget = Budget::default();
             for argument in arguments {
                 let lookup = |name: &str| self.draft.variable(name);
-                let default = argument.value(escape, &lookup).map_err(BuildError::Refused)?;
+                let default =
+                    argument.value(escape, &lookup, &budget).map_err(BuildError::Refused)?;
                 if let Some(value) = self.work.global.argument(argument, default) {
                     key.add(&value);
                     self.draft.arguments.insert(argument.name.clone(), value);

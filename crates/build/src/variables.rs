@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_dockerfile::{Argument, Dockerfile, ParseError};
+use swarm_dockerfile::{Argument, Budget, Dockerfile, ParseError};
 use swarm_engine::image::Platform;
 
 /// Variables that commands get without an `ARG`. They change nothing of what a step makes, so they are no part of its key.
@@ -50,11 +50,12 @@ impl Global {
             }
         }
         let mut global = Self { given: given.clone(), known };
+        let budget = Budget::default();
         for argument in &file.arguments {
             let value = match global.given.get(&argument.name) {
                 Some(value) => Some(value.clone()),
                 None => argument
-                    .value(file.escape, &|name| global.get(name))
+                    .value(file.escape, &|name| global.get(name), &budget)
                     .map_err(|message| ParseError { line: 1, message })?,
             };
             if let Some(value) = value {

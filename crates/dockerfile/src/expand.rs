@@ -3,6 +3,7 @@
 //! `${x:-y}`, `${x:+y}` and `${x:?why}` say what happens to a variable that is missing or empty (without the colon: missing);
 //! `#`, `##`, `%` and `%%` cut off its beginning or end, `/` and `//` replace a part of it.
 
+use std::cell::Cell;
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -13,6 +14,8 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Most bytes of a text with its variables. Each line may double what the one before it has made.
 const MAX_LENGTH: usize = 1 << 20;
+/// Maximum total bytes of the variables that one instruction substitutes.
+const INSTRUCTION_BUDGET: usize = 4 << 20;
 /// Most variables within one another.
 const MAX_DEPTH: usize = 32;
 /// Most letters of a value that is compared with a pattern, part by part.
@@ -22,12 +25,58 @@ const MAX_PATTERN: usize = 256;
 
 /// A text as the instruction means it. `escape` is the letter before one that is to be taken as it is.
 pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
-    Expander { rest: text.chars().peekable(), escape, lookup, depth: 0 }.until(None)
+    Budget::default().expand(text, escape, lookup)
 }
 
-/// The same for a document, in which quotes are letters like others.
-pub fn expand_document(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
-    Expander { rest: text.chars().peekable(), escape, lookup, depth: 0 }.document()
+/// Limits the total size of the variables that several expansions substitute. An instruction can have 100,000 words, and each
+/// can refer to the same large value. The default is the budget of one instruction.
+#[derive(Debug)]
+pub struct Budget {
+    limit: usize,
+    spent: Cell<usize>,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self::new(INSTRUCTION_BUDGET)
+    }
+}
+
+impl Budget {
+    /// Creates a budget of `limit` bytes.
+    pub(crate) fn new(limit: usize) -> Self {
+        Self { limit, spent: Cell::new(0) }
+    }
+
+    /// Like [`expand`], but charges this budget.
+    pub(crate) fn expand(
+        &self,
+        text: &str,
+        escape: char,
+        lookup: Lookup<'_>,
+    ) -> Result<String, String> {
+        Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
+            .until(None)
+    }
+
+    /// Expands a heredoc, in which quotes are ordinary characters.
+    pub(crate) fn expand_document(
+        &self,
+        text: &str,
+        escape: char,
+        lookup: Lookup<'_>,
+    ) -> Result<String, String> {
+        Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
+            .document()
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), String> {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        match self.spent.get() <= self.limit {
+            true => Ok(()),
+            false => Err(format!("the substituted variables exceed {} bytes in total", self.limit)),
+        }
+    }
 }
 
 struct Expander<'a> {
@@ -35,6 +84,7 @@ struct Expander<'a> {
     escape: char,
     lookup: Lookup<'a>,
     depth: usize,
+    budget: &'a Budget,
 }
 
 impl Expander<'_> {
@@ -106,6 +156,7 @@ impl Expander<'_> {
         if self.rest.next_if_eq(&'{').is_none() {
             let name = self.name();
             let value = (self.lookup)(&name).unwrap_or_default();
+            self.budget.charge(value.len())?;
             return Ok(if name.is_empty() { "$".to_owned() } else { value });
         }
         let name = self.name();
@@ -117,9 +168,13 @@ impl Expander<'_> {
             return Err(format!("more than {MAX_DEPTH} variables within one another"));
         }
         let value = (self.lookup)(&name);
-        let changed = self.changed(&name, value);
+        // The value was copied even if the modifier discards it, and a modifier can make it longer.
+        let length = value.as_ref().map_or(0, String::len);
+        self.budget.charge(length)?;
+        let changed = self.changed(&name, value)?;
+        self.budget.charge(changed.len().saturating_sub(length))?;
         self.depth -= 1;
-        changed
+        Ok(changed)
     }
 
     fn name(&mut self) -> String {
@@ -299,12 +354,31 @@ mod tests {
         assert!(expand(&"${x:-".repeat(100_000), '\\', &look).is_err());
         assert!(expand(&"${a:+".repeat(100_000), '\\', &look).is_err());
         let document = "\"$x\" 'a' \\$x \\n\n";
-        assert_eq!(expand_document(document, '\\', &look).as_deref(), Ok("\"1\" 'a' $x \\n\n"));
+        assert_eq!(
+            Budget::default().expand_document(document, '\\', &look).as_deref(),
+            Ok("\"1\" 'a' $x \\n\n")
+        );
         let cut = format!("${{path//{}/x}}", "*a".repeat(200));
         assert!(expand(&cut, '\\', &look).unwrap_err().contains("more than 256 bytes"));
         let new = format!("${{path//?/{}}}", "x".repeat(300 << 10));
         assert!(expand(&new, '\\', &look).unwrap_err().contains("longer than"));
         let long = |_: &str| Some("x".repeat(600 << 10));
         assert!(expand("$a$a", '\\', &long).unwrap_err().contains("longer than"));
+    }
+
+    #[test]
+    fn the_words_of_an_instruction_share_one_budget() {
+        let lookup = |_: &str| Some("x".repeat(500_000));
+        for line in ["ENV", "LABEL", "VOLUME", "EXPOSE", "COPY"] {
+            for word in [" a=$big", " a=${big:+x}"] {
+                let file = format!("FROM a\n{line}{}", word.repeat(20));
+                let file = crate::Dockerfile::parse(&file).unwrap();
+                let instruction = file.stages[0].steps[0].instruction.clone();
+                let error = instruction.expand('\\', &lookup).map(drop).unwrap_err();
+                assert!(error.contains("variables exceed"), "{line}{word}: {error}");
+            }
+        }
+        let file = crate::Dockerfile::parse("FROM $big").unwrap();
+        assert!(file.plan(None, &lookup).is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::expand::{Lookup, expand, expand_document};
+use crate::expand::{Budget, Lookup};
 use crate::lines::Heredoc;
 
 /// One instruction. `FROM` is a [`crate::Stage`].
@@ -100,12 +100,13 @@ pub struct Healthcheck {
 impl Instruction {
     /// Fills in variables. In commands, the shell does that.
     pub fn expand(mut self, escape: char, lookup: Lookup<'_>) -> Result<Self, String> {
+        let budget = Budget::default();
         let fill = |text: &mut String| -> Result<(), String> {
-            *text = expand(text, escape, lookup)?;
+            *text = budget.expand(text, escape, lookup)?;
             Ok(())
         };
         match &mut self {
-            Self::Add(copy) | Self::Copy(copy) => copy.expand(escape, lookup)?,
+            Self::Add(copy) | Self::Copy(copy) => copy.expand(escape, lookup, &budget)?,
             Self::Arg(_) | Self::Cmd(_) | Self::Entrypoint(_) | Self::Healthcheck(_) => {}
             Self::Env(pairs) | Self::Label(pairs) => {
                 for (name, value) in pairs {
@@ -129,15 +130,20 @@ impl Instruction {
 
 impl Argument {
     /// The default with its variables.
-    pub fn value(&self, escape: char, lookup: Lookup<'_>) -> Result<Option<String>, String> {
-        self.default.as_ref().map(|text| expand(text, escape, lookup)).transpose()
+    pub fn value(
+        &self,
+        escape: char,
+        lookup: Lookup<'_>,
+        budget: &Budget,
+    ) -> Result<Option<String>, String> {
+        self.default.as_ref().map(|text| budget.expand(text, escape, lookup)).transpose()
     }
 }
 
 impl Copy {
-    fn expand(&mut self, escape: char, lookup: Lookup<'_>) -> Result<(), String> {
+    fn expand(&mut self, escape: char, lookup: Lookup<'_>, budget: &Budget) -> Result<(), String> {
         let fill = |text: &mut String| -> Result<(), String> {
-            *text = expand(text, escape, lookup)?;
+            *text = budget.expand(text, escape, lookup)?;
             Ok(())
         };
         fill(&mut self.target)?;
@@ -148,7 +154,7 @@ impl Copy {
             match source {
                 Source::Path(path) => fill(path)?,
                 Source::Heredoc(heredoc) if heredoc.is_expanded => {
-                    heredoc.content = expand_document(&heredoc.content, escape, lookup)?;
+                    heredoc.content = budget.expand_document(&heredoc.content, escape, lookup)?;
                 }
                 Source::Heredoc(_) => {}
             }

@@ -19,7 +19,7 @@ mod read;
 mod words;
 
 pub use error::ParseError;
-pub use expand::{Lookup, expand};
+pub use expand::{Budget, Lookup, expand};
 pub use file::{Dockerfile, Stage, Step, excerpt, trigger};
 pub use glob::Glob;
 pub use ignore::Ignore;

@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::ParseError;
-use crate::expand::{Lookup, expand};
+use crate::expand::{Budget, Lookup};
 use crate::file::{Dockerfile, Stage};
 use crate::instruction::Instruction;
+
+/// Maximum total bytes of the variables in one `FROM`, which substitutes an image reference and a platform.
+const FROM_BUDGET: usize = 8 << 10;
 
 /// The stages that are made, in the order of the file but for those that others need earlier. The last one is the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +97,9 @@ impl Dockerfile {
     /// Plans the stage at this place.
     pub fn planned(&self, index: usize, lookup: Lookup<'_>) -> Result<Planned, ParseError> {
         let stage = &self.stages[index];
-        let name = expand(&stage.base, self.escape, lookup)
+        let budget = Budget::new(FROM_BUDGET);
+        let name = budget
+            .expand(&stage.base, self.escape, lookup)
             .map_err(|why| ParseError::new(stage.line, why))?;
         let base = match name.as_str() {
             "" => {
@@ -117,7 +122,7 @@ impl Dockerfile {
         }
         needs.sort_unstable();
         needs.dedup();
-        let platform = stage.platform.as_ref().map(|text| expand(text, self.escape, lookup));
+        let platform = stage.platform.as_ref().map(|text| budget.expand(text, self.escape, lookup));
         let platform = platform.transpose().map_err(|why| ParseError::new(stage.line, why))?;
         let platform = platform.filter(|text| !text.is_empty());
         Ok(Planned { index, base, platform, needs })

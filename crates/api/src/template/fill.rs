@@ -1,159 +1,160 @@
-//! Fills in a parsed template. Values are printed as Go's templates print them.
+//! Evaluates a parsed template. Values are printed as Go's templates print them.
+//!
+//! Values are borrowed from the template, the context or the lookup function. Every step, and every byte that is copied or
+//! compared, is charged to the budget before the work is done. Literal text is free: the size of the template bounds it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Formatter};
 
-use super::syntax::{Expression, Function, Piece, Template};
-use super::{Context, MAX_LENGTH, Source, TemplateError};
+use super::syntax::{Expression, Function, Piece};
+use super::{Context, Expander, Lookup, Source, TemplateError, parse};
 
-impl Template {
-    /// The text for `context`.
-    pub fn fill(
-        &self,
-        context: &Context,
-        look_up: &dyn Fn(Source, &str) -> Option<String>,
-    ) -> Result<String, TemplateError> {
-        let mut out = String::new();
-        fill(&self.pieces, context, look_up, &mut out)?;
-        Ok(out)
-    }
-}
+/// Bytes of the budget that the evaluation of one expression costs.
+const STEP_COST: usize = 16;
 
-fn fill(
-    pieces: &[Piece],
-    context: &Context,
-    look_up: &dyn Fn(Source, &str) -> Option<String>,
-    out: &mut String,
-) -> Result<(), TemplateError> {
-    for piece in pieces {
-        match piece {
-            Piece::Text(text) => out.push_str(text),
-            Piece::Value(value) => out.push_str(&value.of(context, look_up)?.to_string()),
-            Piece::Choice(branches) => {
-                for (condition, pieces) in branches {
-                    let holds = match condition {
-                        Some(condition) => condition.of(context, look_up)?.is_true(),
-                        None => true,
-                    };
-                    if holds {
-                        fill(pieces, context, look_up, out)?;
-                        break;
-                    }
-                }
-            }
-        }
-        if out.len() > MAX_LENGTH {
-            return Err(TemplateError::TooLong);
-        }
-    }
-    Ok(())
-}
-
-/// A value of a template.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
-    Text(String),
-    Truth(bool),
-    Labels(BTreeMap<String, String>),
-    /// A key that a map lacks.
+/// The result of an expression.
+#[derive(Clone, Copy)]
+enum Value<'a> {
+    Text(&'a str),
+    Bool(bool),
+    Labels(&'a BTreeMap<String, String>),
+    /// A key that is not in its map.
     None,
 }
 
-impl Display for Value {
-    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Text(text) => f.write_str(text),
-            Self::Truth(truth) => write!(f, "{truth}"),
-            Self::Labels(labels) => {
-                let pairs: Vec<String> = labels.iter().map(|(k, v)| format!("{k}:{v}")).collect();
-                write!(f, "map[{}]", pairs.join(" "))
-            }
-            Self::None => f.write_str("<no value>"),
-        }
-    }
-}
-
-impl Value {
-    /// Whether the value counts as true in a condition.
-    pub fn is_true(&self) -> bool {
+impl Value<'_> {
+    fn is_true(self) -> bool {
         match self {
             Self::Text(text) => !text.is_empty(),
-            Self::Truth(truth) => *truth,
+            Self::Bool(value) => value,
             Self::Labels(labels) => !labels.is_empty(),
             Self::None => false,
         }
     }
 }
 
-impl Expression {
-    /// Evaluates the expression in `context`.
-    pub fn of(
+/// The evaluation of one template.
+pub struct Evaluation<'a, 'v> {
+    pub expander: &'a Expander<'a>,
+    pub lookup: Lookup<'a, 'v>,
+}
+
+impl<'a, 'v: 'a> Evaluation<'a, 'v> {
+    /// Appends the output of `pieces` to `out`.
+    pub fn render(&self, pieces: &'a [Piece], out: &mut String) -> Result<(), TemplateError> {
+        for piece in pieces {
+            match piece {
+                Piece::Text(text) => out.push_str(text),
+                Piece::Value(value) => out.push_str(&self.text(self.evaluate(value)?)?),
+                Piece::Choice(branches) => self.render(self.choose(branches)?, out)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first branch whose condition is true.
+    fn choose(
         &self,
-        context: &Context,
-        look_up: &dyn Fn(Source, &str) -> Option<String>,
-    ) -> Result<Value, TemplateError> {
-        Ok(match self {
-            Self::Text(text) => Value::Text(text.clone()),
-            Self::Field(name) => context.field(name),
-            Self::Label(key) => match context.service_labels.get(key) {
-                Some(label) => Value::Text(label.clone()),
-                None => Value::None,
-            },
-            Self::Call(function, arguments) => {
-                let values = arguments.iter().map(|argument| argument.of(context, look_up));
-                call(*function, &values.collect::<Result<Vec<_>, _>>()?, look_up)?
+        branches: &'a [(Option<Expression>, Vec<Piece>)],
+    ) -> Result<&'a [Piece], TemplateError> {
+        for (condition, pieces) in branches {
+            match condition {
+                Some(condition) if !self.evaluate(condition)?.is_true() => {}
+                _ => return Ok(pieces),
+            }
+        }
+        Ok(&[])
+    }
+
+    /// Converts a value to a string, and charges its length.
+    fn text(&self, value: Value<'a>) -> Result<Cow<'a, str>, TemplateError> {
+        let text = match value {
+            Value::Text(text) => text,
+            Value::Bool(true) => "true",
+            Value::Bool(false) => "false",
+            Value::None => "<no value>",
+            Value::Labels(labels) => {
+                let size = |(key, value): (&String, &String)| key.len() + value.len() + STEP_COST;
+                self.expander.charge(labels.iter().map(size).sum())?;
+                let pairs: Vec<String> = labels.iter().map(|(k, v)| format!("{k}:{v}")).collect();
+                return Ok(format!("map[{}]", pairs.join(" ")).into());
+            }
+        };
+        self.expander.charge(text.len())?;
+        Ok(text.into())
+    }
+
+    fn evaluate(&self, expression: &'a Expression) -> Result<Value<'a>, TemplateError> {
+        self.expander.charge(STEP_COST)?;
+        let context = self.expander.context;
+        Ok(match expression {
+            Expression::Text(text) => Value::Text(text),
+            Expression::Field(name) => field(context, name),
+            Expression::Label(key) => {
+                context.service_labels.get(key).map_or(Value::None, |label| Value::Text(label))
+            }
+            Expression::Call(function, arguments) => {
+                let values = arguments.iter().map(|argument| self.evaluate(argument));
+                self.call(*function, &values.collect::<Result<Vec<_>, _>>()?)?
             }
         })
     }
-}
 
-fn call(
-    function: Function,
-    values: &[Value],
-    look_up: &dyn Fn(Source, &str) -> Option<String>,
-) -> Result<Value, TemplateError> {
-    let first = values.first().cloned().unwrap_or(Value::None);
-    let last = values.last().cloned().unwrap_or(Value::None);
-    let text = first.to_string();
-    Ok(match function {
-        Function::Index => match &first {
-            Value::Labels(labels) => {
-                Value::Text(labels.get(&last.to_string()).cloned().unwrap_or_default())
+    fn call(&self, function: Function, values: &[Value<'a>]) -> Result<Value<'a>, TemplateError> {
+        let first = values.first().copied().unwrap_or(Value::None);
+        let last = values.last().copied().unwrap_or(Value::None);
+        Ok(match (function, first) {
+            (Function::Index, Value::Labels(labels)) => {
+                Value::Text(labels.get(&*self.text(last)?).map_or("", String::as_str))
             }
-            _ => Value::None,
-        },
-        Function::Equal => Value::Truth(values.iter().skip(1).any(|v| v.to_string() == text)),
-        Function::Unequal => Value::Truth(text != last.to_string()),
-        Function::And => values.iter().find(|v| !v.is_true()).cloned().unwrap_or(last),
-        Function::Or => values.iter().find(|v| v.is_true()).cloned().unwrap_or(last),
-        Function::Not => Value::Truth(!first.is_true()),
-        Function::LookUp(source) => match (look_up(source, &text), source) {
-            (Some(found), _) => Value::Text(found),
-            (None, Source::Env) => Value::Text(String::new()),
-            (None, Source::Secret) => return Err(not_there("secret", &text)),
-            (None, Source::Config) => return Err(not_there("config", &text)),
-        },
-    })
-}
-
-fn not_there(kind: &str, target: &str) -> TemplateError {
-    TemplateError::NotThere(format!("{kind} with the target \"{target}\""))
-}
-
-impl Context {
-    fn field(&self, name: &str) -> Value {
-        let text = match name {
-            ".Service.ID" => &self.service_id,
-            ".Service.Name" => &self.service_name,
-            ".Task.ID" => &self.task_id,
-            ".Task.Name" => &self.task_name,
-            ".Task.Slot" => &self.task_slot,
-            ".Node.ID" => &self.node_id,
-            ".Node.Hostname" => &self.node_hostname,
-            ".Node.Platform.OS" => &self.os,
-            ".Node.Platform.Architecture" => &self.architecture,
-            _ => return Value::Labels(self.service_labels.clone()),
-        };
-        Value::Text(text.clone())
+            (Function::Index, _) => Value::None,
+            (Function::Equal, _) => Value::Bool(self.equals_any(values)?),
+            (Function::Unequal, _) => Value::Bool(!self.equals_any(values)?),
+            (Function::And, _) => values.iter().copied().find(|v| !v.is_true()).unwrap_or(last),
+            (Function::Or, _) => values.iter().copied().find(|v| v.is_true()).unwrap_or(last),
+            (Function::Not, _) => Value::Bool(!first.is_true()),
+            (Function::LookUp(source), _) => Value::Text(self.look_up(source, &self.text(first)?)?),
+        })
     }
+
+    /// Returns whether the first value equals one of the others.
+    fn equals_any(&self, values: &[Value<'a>]) -> Result<bool, TemplateError> {
+        let Some((first, others)) = values.split_first() else { return Ok(false) };
+        let first = self.text(*first)?;
+        for other in others {
+            if self.text(*other)? == first {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn look_up(&self, source: Source, key: &str) -> Result<&'a str, TemplateError> {
+        let kind = match ((self.lookup)(source, key), source) {
+            (Some(data), _) => {
+                // Validation reads all of it.
+                self.expander.charge(data.len())?;
+                return std::str::from_utf8(data).map_err(|_| TemplateError::NotText);
+            }
+            (None, Source::Env) => return Ok(""),
+            (None, Source::Secret) => "secret",
+            (None, Source::Config) => "config",
+        };
+        Err(TemplateError::NotThere(format!("{kind} with the target \"{}\"", parse::shown(key))))
+    }
+}
+
+fn field<'a>(context: &'a Context, name: &str) -> Value<'a> {
+    Value::Text(match name {
+        ".Service.ID" => &context.service_id,
+        ".Service.Name" => &context.service_name,
+        ".Task.ID" => &context.task_id,
+        ".Task.Name" => &context.task_name,
+        ".Task.Slot" => &context.task_slot,
+        ".Node.ID" => &context.node_id,
+        ".Node.Hostname" => &context.node_hostname,
+        ".Node.Platform.OS" => &context.os,
+        ".Node.Platform.Architecture" => &context.architecture,
+        _ => return Value::Labels(&context.service_labels),
+    })
 }

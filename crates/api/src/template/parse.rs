@@ -5,6 +5,10 @@ use super::syntax::{Expression, FIELDS, Function, Piece, Template};
 
 /// Deepest nesting of conditions and parentheses, which bounds the recursion.
 const MAX_DEPTH: usize = 32;
+/// Maximum tokens in one placeholder, which limits the arguments of a function.
+const MAX_ACTION_TOKENS: usize = 256;
+/// Maximum tokens in one template, which limits the size of its syntax tree.
+const MAX_TOKENS: usize = 50_000;
 /// Characters of a placeholder that a message shows.
 const SHOWN: usize = 80;
 
@@ -17,15 +21,18 @@ struct Open {
 
 /// Parses an environment value, a hostname or a mount.
 pub fn value(text: &str) -> Result<Template, TemplateError> {
-    Parser { is_file: false, pieces: Vec::new(), open: Vec::new() }.parse(text)
+    Parser { is_file: false, ..Parser::default() }.parse(text)
 }
 
 /// Parses a config or secret.
 pub fn file(text: &str) -> Result<Template, TemplateError> {
-    Parser { is_file: true, pieces: Vec::new(), open: Vec::new() }.parse(text)
+    Parser { is_file: true, ..Parser::default() }.parse(text)
 }
 
+#[derive(Default)]
 struct Parser {
+    /// Tokens parsed so far. Each placeholder counts as one more.
+    tokens: usize,
     is_file: bool,
     pieces: Vec<Piece>,
     open: Vec<Open>,
@@ -64,6 +71,7 @@ impl Parser {
     }
 
     fn action(&mut self, inside: &str) -> Result<(), TemplateError> {
+        self.count(1)?;
         if inside.starts_with("/*") && inside.ends_with("*/") {
             return Ok(());
         }
@@ -108,10 +116,23 @@ impl Parser {
         Ok(())
     }
 
+    fn count(&mut self, tokens: usize) -> Result<(), TemplateError> {
+        self.tokens += tokens;
+        let (what, max) = if tokens > MAX_ACTION_TOKENS {
+            ("a placeholder", MAX_ACTION_TOKENS)
+        } else if self.tokens > MAX_TOKENS {
+            ("a template", MAX_TOKENS)
+        } else {
+            return Ok(());
+        };
+        Err(TemplateError::TooComplex { what, max })
+    }
+
     /// `whole` is the placeholder that a message shows.
-    fn expression(&self, text: &str, whole: &str) -> Result<Expression, TemplateError> {
+    fn expression(&mut self, text: &str, whole: &str) -> Result<Expression, TemplateError> {
         let unknown = || TemplateError::Unknown(shown(whole));
         let tokens = tokens(text).ok_or_else(unknown)?;
+        self.count(tokens.len())?;
         let mut reader = Reader { tokens: tokens.into_iter().peekable(), is_file: self.is_file };
         let expression = reader.pipeline(0).ok_or_else(unknown)?;
         match reader.tokens.next() {
@@ -123,7 +144,8 @@ impl Parser {
 
 const NO_IF: TemplateError = TemplateError::Unbalanced("an {{else}} or {{end}} has no {{if}}");
 
-fn shown(inside: &str) -> String {
+/// Truncates a string for an error message.
+pub fn shown(inside: &str) -> String {
     inside.lines().next().unwrap_or_default().chars().take(SHOWN).collect()
 }
 
@@ -172,10 +194,11 @@ enum Token {
     Pipe,
 }
 
+/// Splits a placeholder into tokens. Stops after the first token that exceeds [`MAX_ACTION_TOKENS`].
 fn tokens(text: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
-    while let Some(first) = rest.chars().next() {
+    while let Some(first) = rest.chars().next().filter(|_| tokens.len() <= MAX_ACTION_TOKENS) {
         let length = match first {
             '"' | '`' => {
                 let (text, length) = quoted(rest)?;

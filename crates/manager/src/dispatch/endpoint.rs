@@ -265,7 +265,9 @@ fn hostname_of(view: &View, task: &Task) -> String {
         os: platform.os,
         architecture: platform.architecture,
     };
-    template::expand(asked, &context).unwrap_or_default()
+    let hostname = template::Expander::new(&context).hostname(asked).ok();
+    // The node rejects the task if the result is invalid.
+    hostname.filter(|hostname| swarm_api::name::hostname(hostname).is_ok()).unwrap_or_default()
 }
 
 /// On a node and not ended: its address means something. That of a task that was given up with its node does not: who

@@ -1,8 +1,9 @@
 //! The files of secrets and configs in a task's container. Templates are filled in for the task. Pure.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 
-use swarm_api::template::{self, Context, Source, TemplateError};
+use swarm_api::template::{Expander, Source, TemplateError};
 use swarm_api::{ContainerSpec, FileTarget};
 use swarm_engine::spec as engine;
 use zeroize::Zeroizing;
@@ -14,55 +15,60 @@ use crate::assignment::{Assignments, Data};
 pub struct Files<'a> {
     pub spec: &'a ContainerSpec,
     pub set: &'a Assignments,
-    pub context: &'a Context,
+    pub templates: &'a Expander<'a>,
     pub env: &'a [String],
 }
 
-impl Files<'_> {
+/// Index of the values that templated files can refer to, by variable name or target.
+type Values<'a> = HashMap<(Source, &'a str), &'a [u8]>;
+
+impl<'a> Files<'a> {
     pub fn all(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
+        let values = self.values();
         let secrets = self.spec.secrets.iter().map(|s| {
-            let data =
-                self.data(&s.secret_id, self.set.secrets.get(&s.secret_id), &s.secret_name)?;
+            let data = self.set.secrets.get(&s.secret_id);
+            let data = self.data(&s.secret_id, data, &s.secret_name, &values)?;
             file("secret", &s.secret_name, s.file.as_ref(), data, "/run/secrets")
         });
         let configs = self.spec.configs.iter().map(|c| {
-            let data =
-                self.data(&c.config_id, self.set.configs.get(&c.config_id), &c.config_name)?;
+            let data = self.set.configs.get(&c.config_id);
+            let data = self.data(&c.config_id, data, &c.config_name, &values)?;
             file("config", &c.config_name, c.file.as_ref(), data, "/")
         });
         secrets.chain(configs).collect()
     }
 
-    /// The bytes of a secret or config, with placeholders filled in if it is a template.
-    fn data(&self, id: &str, data: Option<&Data>, name: &str) -> Result<Option<Data>, SpecError> {
+    /// Returns the data of a secret or config, expanded if it is a template.
+    fn data(
+        &self,
+        id: &str,
+        data: Option<&Data>,
+        name: &str,
+        values: &Values<'_>,
+    ) -> Result<Option<Data>, SpecError> {
         let Some(data) = data.filter(|_| self.set.templates.contains(id)) else {
             return Ok(data.cloned());
         };
         let failed = |error| SpecError::File { name: name.to_owned(), error };
         let text = std::str::from_utf8(data).map_err(|_| failed(TemplateError::NotText))?;
-        let filled =
-            template::expand_file(text, self.context, &|source, key| self.look_up(source, key));
+        let filled = self.templates.file(text, &|source, key| values.get(&(source, key)).copied());
         Ok(Some(Data::new(Zeroizing::new(filled.map_err(failed)?.into_bytes()))))
     }
 
-    /// The value that a template refers to: an environment variable, or another secret or config by its target.
-    fn look_up(&self, source: Source, key: &str) -> Option<String> {
-        let at = |file: &Option<FileTarget>| file.as_ref().is_some_and(|file| file.name == key);
-        let data = match source {
-            Source::Env => {
-                let mut pairs = self.env.iter().rev().filter_map(|entry| entry.split_once('='));
-                return pairs.find(|(name, _)| *name == key).map(|(_, value)| value.to_owned());
-            }
-            Source::Secret => {
-                let found = self.spec.secrets.iter().find(|secret| at(&secret.file))?;
-                self.set.secrets.get(&found.secret_id)?
-            }
-            Source::Config => {
-                let found = self.spec.configs.iter().find(|config| at(&config.file))?;
-                self.set.configs.get(&found.config_id)?
-            }
-        };
-        String::from_utf8(data.to_vec()).ok()
+    /// The last definition of a variable takes precedence.
+    fn values(&self) -> Values<'a> {
+        let (spec, set) = (self.spec, self.set);
+        let env = self.env.iter().filter_map(|entry| entry.split_once('='));
+        let env = env.map(|(name, value)| ((Source::Env, name), value.as_bytes()));
+        let secrets = spec.secrets.iter().filter_map(|secret| {
+            let key = (Source::Secret, secret.file.as_ref()?.name.as_str());
+            Some((key, set.secrets.get(&secret.secret_id)?.as_slice()))
+        });
+        let configs = spec.configs.iter().filter_map(|config| {
+            let key = (Source::Config, config.file.as_ref()?.name.as_str());
+            Some((key, set.configs.get(&config.config_id)?.as_slice()))
+        });
+        env.chain(secrets).chain(configs).collect()
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swarm_api::mount::Type;
-use swarm_api::template::{self, Context, TemplateError};
+use swarm_api::template::{Context, Expander, TemplateError};
 use swarm_api::time::to_std;
 use swarm_api::{
     ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount, ResourceRequirements,
@@ -33,13 +33,14 @@ pub fn container(
     let spec = task_spec.container.clone().unwrap_or_default();
     let privileges = spec.privileges.clone().unwrap_or_default();
     let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
-    let env = spec.env.iter().map(|e| template::expand_env(e, context));
+    let templates = &Expander::new(context);
+    let env = spec.env.iter().map(|entry| templates.env(entry));
     let env = env.chain(task.claimed.iter().map(|claim| Ok(resource_variable(claim))));
     let env: Vec<String> = env.collect::<Result<_, _>>()?;
     let hostname = if spec.hostname.is_empty() {
         is_on_host(&task_spec).then(|| context.node_hostname.clone())
     } else {
-        Some(hostname(&spec.hostname, context)?)
+        Some(hostname(&spec.hostname, templates)?)
     };
     let of_host = spec.host_access.clone().unwrap_or_default();
     let (described, devices): (Vec<_>, Vec<_>) =
@@ -57,14 +58,14 @@ pub fn container(
         image: spec.image.clone(),
         entrypoint: entrypoint(&spec.command),
         cmd: spec.args.clone(),
-        files: Files { spec: &spec, set, context, env: &env }.all()?,
+        files: Files { spec: &spec, set, templates, env: &env }.all()?,
         env,
         workdir: text(&spec.dir),
         user: text(&spec.user),
         groups: spec.groups.clone(),
         hostname,
         resolv_conf: resolv_conf(&spec, &task_spec, host),
-        mounts: spec.mounts.iter().map(|m| mount(m, context)).collect::<Result<_, _>>()?,
+        mounts: spec.mounts.iter().map(|m| mount(m, templates)).collect::<Result<_, _>>()?,
         resources: resources(task_spec.resources.as_ref()),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
@@ -90,8 +91,8 @@ pub fn container(
 }
 
 /// Fills in `template`, and checks the result: a label in it may be any text.
-fn hostname(template: &str, context: &Context) -> Result<String, SpecError> {
-    let name = template::expand(template, context)?;
+fn hostname(template: &str, templates: &Expander<'_>) -> Result<String, SpecError> {
+    let name = templates.hostname(template)?;
     match name::hostname(&name) {
         Ok(()) => Ok(name),
         Err(_) => Err(SpecError::Invalid { what: "hostname", value: name }),
@@ -169,8 +170,8 @@ fn resolv_conf(
     (asked != Asked::default()).then(|| host.on_host(&asked).to_string())
 }
 
-fn mount(mount: &Mount, context: &Context) -> Result<engine::Mount, SpecError> {
-    let source = template::expand(&mount.source, context)?;
+fn mount(mount: &Mount, templates: &Expander<'_>) -> Result<engine::Mount, SpecError> {
+    let source = templates.value(&mount.source)?;
     // A label or hostname in a template must not lead out of the directory that the spec names.
     if source != mount.source && source.split('/').any(|component| component == "..") {
         return Err(SpecError::Invalid { what: "expanded mount source", value: source });
@@ -187,8 +188,8 @@ fn mount(mount: &Mount, context: &Context) -> Result<engine::Mount, SpecError> {
             name: source,
             read_only,
             nocopy: mount.volume_nocopy,
-            labels: expanded(&mount.volume_labels, context)?,
-            options: expanded(&mount.volume_driver_opts, context)?,
+            labels: expanded(&mount.volume_labels, templates)?,
+            options: expanded(&mount.volume_driver_opts, templates)?,
         },
         Type::Tmpfs => engine::MountKind::Tmpfs {
             size: u64::try_from(mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
@@ -196,14 +197,14 @@ fn mount(mount: &Mount, context: &Context) -> Result<engine::Mount, SpecError> {
             options: mount.tmpfs_options.clone(),
         },
     };
-    Ok(engine::Mount { target: template::expand(&mount.target, context)?.into(), kind })
+    Ok(engine::Mount { target: templates.value(&mount.target)?.into(), kind })
 }
 
 fn expanded(
     pairs: &BTreeMap<String, String>,
-    context: &Context,
+    templates: &Expander<'_>,
 ) -> Result<BTreeMap<String, String>, TemplateError> {
-    pairs.iter().map(|(k, v)| Ok((k.clone(), template::expand(v, context)?))).collect()
+    pairs.iter().map(|(k, v)| Ok((k.clone(), templates.value(v)?))).collect()
 }
 
 fn propagation(text: &str) -> Result<engine::Propagation, SpecError> {
@@ -404,8 +405,31 @@ mod tests {
         for (dir, is_valid) in [("a..b", true), ("..", false), ("a/../../etc", false)] {
             let service_labels = [("dir".to_owned(), dir.to_owned())].into();
             let context = Context { service_labels, ..Context::default() };
-            assert_eq!(mount(&bind, &context).is_ok(), is_valid, "{dir}");
+            assert_eq!(mount(&bind, &Expander::new(&context)).is_ok(), is_valid, "{dir}");
         }
+    }
+
+    #[test]
+    fn environment_mounts_and_files_share_one_template_budget() {
+        let label = "{{.Service.Labels.a}}";
+        let service_labels = [("a".to_owned(), "x".repeat(1_500_000))].into();
+        let context = Context { service_labels, ..Context::default() };
+        let set = Assignments {
+            configs: [("c".to_owned(), Arc::new(label.as_bytes().to_vec().into()))].into(),
+            templates: ["c".to_owned()].into(),
+            ..Assignments::default()
+        };
+        let mut spec = ContainerSpec {
+            env: vec![format!("A={label}")],
+            mounts: vec![Mount { target: label.into(), ..Mount::default() }],
+            ..Default::default()
+        };
+        let create = |spec| container(&task(spec), &set, &context, &ResolvConf::default());
+        assert!(create(spec.clone()).is_ok());
+        spec.configs
+            .push(swarm_api::ConfigReference { config_id: "c".into(), ..Default::default() });
+        let error = create(spec).map(drop).unwrap_err().to_string();
+        assert!(error.contains("exceed their limit"), "{error}");
     }
 
     #[test]

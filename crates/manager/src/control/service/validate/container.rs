@@ -12,6 +12,8 @@ use swarm_api::*;
 use super::{invalid, not_negative};
 use crate::error::ApiError;
 
+/// Maximum bytes of a hostname with its placeholders. Managers parse it for every task.
+const MAX_HOSTNAME_TEMPLATE: usize = 4096;
 /// Shortest interval between health checks.
 const MIN_PROBE: Duration = Duration::from_millis(1);
 
@@ -233,6 +235,9 @@ fn claim(
 
 /// Lines of /etc/hosts, name servers and user-set kernel parameters.
 fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
+    if container.hostname.len() > MAX_HOSTNAME_TEMPLATE {
+        return Err(invalid(format!("the hostname is longer than {MAX_HOSTNAME_TEMPLATE} bytes")));
+    }
     if !container.hostname.is_empty() {
         let outline = template::outline(&container.hostname).map_err(invalid)?;
         name::hostname(&outline).map_err(invalid)?;
