@@ -2,6 +2,7 @@
 //! with that.
 
 mod buildkit;
+mod entitlements;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

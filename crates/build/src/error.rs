@@ -5,6 +5,8 @@ use swarm_dockerfile::ParseError;
 use swarm_engine::EngineError;
 use swarm_engine::image::ImageError;
 
+use crate::entitlement::Entitlement;
+
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     #[error(transparent)]
@@ -14,6 +16,11 @@ pub enum BuildError {
     /// The request makes no sense, or asks for something that is not built.
     #[error("{0}")]
     Refused(String),
+    /// The Dockerfile uses a privilege that the client has not granted.
+    #[error(
+        "{0} is not allowed: grant it with --allow {0} or build.entitlements in a Compose file"
+    )]
+    NotEntitled(Entitlement),
     /// A command of the Dockerfile has failed.
     #[error("the command '{command}' returned a non-zero code: {code}")]
     Command { command: String, code: i32 },

@@ -7,6 +7,7 @@
 //! - `stage`: fills in its `variables`, and has it carried out.
 //! - `draft`: the image so far. Most instructions change only its configuration.
 //! - `run`: a container of the node's users runs a command; `mounts`: what it sees beside its own files.
+//! - `entitlement`: privileges that the client must grant.
 //! - `emulation`: whether commands of another platform can run.
 //! - `copy`: which files come where, out of `sources`; `entries`: those files become a layer. No container is needed for that.
 //!   Some are fetched first, by `download` and `repository`.
@@ -22,6 +23,7 @@ mod credentials;
 mod download;
 mod draft;
 mod emulation;
+mod entitlement;
 mod entries;
 mod error;
 mod events;
@@ -41,6 +43,7 @@ mod work;
 pub use builder::Builder;
 pub use credentials::{Credentials, Given};
 pub use emulation::platforms;
+pub use entitlement::{Entitlement, UnsupportedEntitlement};
 pub use error::BuildError;
 pub use events::{Event, Place, What};
 pub use made::{Built, Made, Part};

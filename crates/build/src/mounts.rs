@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use swarm_engine::image::{Folder, Node, Tree};
-use swarm_engine::{Mount, MountKind, Propagation, SecretFile};
+use swarm_engine::{Mount, MountKind, Propagation, SecretEnv, SecretFile};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 
@@ -39,6 +39,7 @@ pub(crate) struct Mounts {
     pub mounts: Vec<Mount>,
     pub files: Vec<SecretFile>,
     pub env: Vec<String>,
+    pub secret_env: SecretEnv,
     /// Paths that exist only because something is mounted there.
     pub made: Vec<PathBuf>,
     /// Kept until the command has ended.
@@ -203,7 +204,13 @@ impl Stage {
         };
         if let Some(name) = &wanted.env {
             let value = String::from_utf8_lossy(&data);
-            open.env.push(format!("{name}={value}"));
+            if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+                return Err(BuildError::Refused(format!(
+                    "secret {id} cannot be the variable {name:?}: expected a name without \"=\", \
+                     and no NUL byte in the name or the value"
+                )));
+            }
+            open.secret_env.0.push(format!("{name}={value}"));
             return Ok(());
         }
         let ((uid, gid), mode) = (wanted.owner, wanted.mode.unwrap_or(0o400));

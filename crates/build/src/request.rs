@@ -6,12 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use swarm_containers::settings::Settings;
+use swarm_containers::settings::{NetworkMode, Settings};
 use swarm_dockerfile::Ignore;
 use swarm_engine::image::{Folder, ImageStore, Platform, Tree};
 use swarm_engine::{Resources, Ulimit};
 
 use crate::download;
+use crate::entitlement::Entitlement;
 use crate::error::{BuildError, Result, blocking};
 use crate::made::Made;
 use crate::repository::Repository;
@@ -48,11 +49,21 @@ pub struct Request {
     pub platform: Option<Platform>,
     /// Networks and hosts of the containers that carry out `RUN`.
     pub settings: Settings,
+    /// Privileges that the client grants to the Dockerfile.
+    pub entitlements: Vec<Entitlement>,
     pub resources: Resources,
     pub ulimits: Vec<Ulimit>,
     pub shm_size: Option<u64>,
     /// Tells of all stages as they are made, and not of one after the other.
     pub tells_at_once: bool,
+}
+
+impl Request {
+    /// Returns whether `RUN --network=host` is allowed. `--network host` implies the entitlement.
+    pub(crate) fn allows_host_network(&self) -> bool {
+        self.settings.network == NetworkMode::Host
+            || self.entitlements.contains(&Entitlement::NetworkHost)
+    }
 }
 
 /// Something that a Dockerfile names as if it were an image.

@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 
 use crate::cache::told;
 use crate::emulation;
+use crate::entitlement::Entitlement;
 use crate::error::{BuildError, Result};
 use crate::events::What;
 use crate::key::Key;
@@ -84,11 +85,13 @@ impl Stage {
     }
 
     fn settings(&self, run: &Run) -> Result<Settings> {
-        let mut settings = self.work.request.settings.clone();
+        let request = &self.work.request;
+        let mut settings = request.settings.clone();
         match run.network.as_deref() {
             None | Some("default") => {}
             Some("none") => settings.network = NetworkMode::None,
-            Some("host") => settings.network = NetworkMode::Host,
+            Some("host") if request.allows_host_network() => settings.network = NetworkMode::Host,
+            Some("host") => return Err(BuildError::NotEntitled(Entitlement::NetworkHost)),
             Some(other) => {
                 let text =
                     format!("unsupported network mode \"{other}\": want default, none or host");
@@ -168,7 +171,9 @@ impl Stage {
         let container = Running { containers: containers.clone(), id: Some(id.clone()) };
         self.teller.tell(What::Runs(id.clone())).await;
         let attached = engine.attach(&id).await?;
-        containers.start_with(&id, std::mem::take(&mut mounts.files)).await?;
+        let (files, env) =
+            (std::mem::take(&mut mounts.files), std::mem::take(&mut mounts.secret_env));
+        containers.start_with(&id, files, env).await?;
         if let Some((mut output, _)) = attached.started().await {
             while let Some((stream, bytes)) = output.next().await {
                 self.teller.tell(What::Output(stream, bytes)).await;

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::Stream;
+use swarm_build::Entitlement;
 use tokio::io::{AsyncWriteExt, split};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -29,8 +30,6 @@ use crate::{audit, hold, usage, worker};
 
 /// Bytes of a session that wait for the other side.
 const PIPE: usize = 256 << 10;
-/// What a client may ask for beyond an ordinary build.
-const PERMITTED: [&str; 1] = ["network.host"];
 /// The cache that is in an image itself. Ours always have it.
 const INLINE: &str = "inline";
 
@@ -62,7 +61,7 @@ impl Drop for Waited {
 /// Refuses what is not built.
 fn check(request: &SolveRequest) -> Result<(), BuildkitError> {
     let graph = request.definition.as_ref().is_some_and(|graph| !graph.def.is_empty());
-    let is_more = |asked: &&String| !PERMITTED.contains(&asked.as_str());
+    let is_more = |asked: &&String| asked.parse::<Entitlement>().is_err();
     let caches = request.cache.iter().flat_map(|cache| &cache.exports);
     let what = if graph || !request.frontend.is_empty() {
         "a build without a gateway".to_owned()
@@ -94,7 +93,9 @@ impl Control for Calls {
     ) -> Result<Response<SolveResponse>, Status> {
         audit::set_images(&request, request.get_ref().exporters.iter().flat_map(export::names));
         let request = request.into_inner();
-        let job = Arc::new(Job::new(&request.r#ref, &request.session));
+        // `check` rejects unsupported entitlements once the client can follow the job.
+        let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
+        let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
         let entry = self.0.jobs.add(&job.id, job.clone());
         if entry.is_none() {
             return Err(Status::already_exists(format!("a build {} goes on already", job.id)));

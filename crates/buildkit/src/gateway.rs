@@ -56,7 +56,8 @@ impl Calls {
         if !what.is_empty() {
             return Err(BuildkitError::NotBuilt(what).into());
         }
-        let options = Options::read(request.frontend_opt)?;
+        let mut options = Options::read(request.frontend_opt)?;
+        options.request.entitlements.clone_from(&job.entitlements);
         let (inputs, file) = (request.frontend_inputs, File::default());
         let mut solve = Solve { service: &self.0, job, options, inputs, file };
         let made = tokio::select! {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use swarm_build::Made;
+use swarm_build::{Entitlement, Made};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +20,8 @@ pub struct Job {
     pub id: String,
     /// The session of the client.
     pub session: String,
+    /// Granted by the control request, and applied to every build of the gateway.
+    pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
     /// Cancelled when nobody waits for the build any more.
     pub ended: CancellationToken,
@@ -28,10 +30,11 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn new(id: &str, session: &str) -> Self {
+    pub fn new(id: &str, session: &str, entitlements: Vec<Entitlement>) -> Self {
         Self {
             id: id.to_owned(),
             session: session.to_owned(),
+            entitlements,
             progress: Progress::new(id),
             ended: CancellationToken::new(),
             results: Mutex::default(),

@@ -12,7 +12,7 @@ use swarm_dns::host_names::HostNames;
 use swarm_dns::supervisor::{NamesPlace, Supervisor};
 use swarm_engine::{
     Container, ContainerSpec, ContainerState, Engine, EngineError, Owner, Phase, Resources, Rootfs,
-    SecretFile,
+    SecretEnv, SecretFile,
 };
 use swarm_overlay_net::{NODE_PREFIX, NodeNet};
 use tokio::sync::OnceCell;
@@ -91,6 +91,8 @@ pub(crate) struct RunState {
     pub restart: Option<CancellationToken>,
     /// Secrets for its next start.
     pub files: Vec<SecretFile>,
+    /// Secret variables for its next start.
+    pub secret_env: SecretEnv,
 }
 
 impl Containers {

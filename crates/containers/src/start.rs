@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use swarm_engine::{
-    ContainerState, NetworkMode as EngineNetwork, Phase, SecretFile, Sharing, Surroundings,
+    ContainerState, NetworkMode as EngineNetwork, Phase, SecretEnv, SecretFile, Sharing,
+    Surroundings,
 };
 use swarm_overlay_net::{Attachment, HostPort, NetError};
 use tokio::sync::oneshot;
@@ -32,9 +33,16 @@ impl Containers {
         self.start_held(&id).await
     }
 
-    /// Does the same with files that are in memory only, and only for this run.
-    pub async fn start_with(&self, reference: &str, files: Vec<SecretFile>) -> Result<()> {
-        self.run(&self.own(reference)?.id).state.lock().files = files;
+    /// Does the same with files and variables that are in memory only, and only for this run.
+    pub async fn start_with(
+        &self,
+        reference: &str,
+        files: Vec<SecretFile>,
+        env: SecretEnv,
+    ) -> Result<()> {
+        let run = self.run(&self.own(reference)?.id);
+        run.state.lock().files = files;
+        run.state.lock().secret_env = env;
         self.start(reference).await
     }
 
@@ -93,6 +101,7 @@ impl Containers {
             Some(other) => Sharing::Other(self.process_of(other, "pid")?),
         };
         let linked = self.linked(&container.name, settings).await?;
+        let secret_env = std::mem::take(&mut self.run(id).state.lock().secret_env);
         let mut surroundings = Surroundings {
             hostname: None,
             address: settings.endpoints.iter().find_map(|e| e.address).map(IpAddr::V4),
@@ -103,6 +112,7 @@ impl Containers {
             pid,
             ipc: container.spec().ipc.clone(),
             files: std::mem::take(&mut self.run(id).state.lock().files),
+            secret_env,
             kept: Some(settings.to_value()),
         };
         if let NetworkMode::Container(other) = &settings.network {

@@ -49,7 +49,7 @@ impl NodeFlag {
 #[derive(Subcommand, Debug)]
 pub enum ImageCommand {
     /// Build an image from a Dockerfile
-    Build(build::BuildFlags),
+    Build(Box<build::BuildFlags>),
     /// List images
     #[command(alias = "list")]
     Ls(ls::LsFlags),
@@ -80,7 +80,7 @@ pub enum ImageCommand {
 #[derive(Subcommand, Debug)]
 pub enum ImageShortcut {
     /// Build an image from a Dockerfile
-    Build(build::BuildFlags),
+    Build(Box<build::BuildFlags>),
     /// List images: 'image ls'
     Images(ls::LsFlags),
     /// Pull an image from its registry

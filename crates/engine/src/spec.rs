@@ -180,6 +180,8 @@ pub struct Surroundings {
     pub ipc: Sharing,
     /// Secrets and configs for this run. They are never written to a disk.
     pub files: Vec<SecretFile>,
+    /// Secret environment variables for this run. They override variables of the same name.
+    pub secret_env: SecretEnv,
     /// Replaces what the owner keeps with the container.
     pub kept: Option<serde_json::Value>,
 }
@@ -245,6 +247,17 @@ impl Propagation {
             Self::Rshared => "rshared",
             Self::Shared => "shared",
         }
+    }
+}
+
+/// Environment variables (`NAME=value`) that only the container's main process receives. They are sent to the shim with the
+/// secret files, and are never part of the plan, the record or the runtime configuration.
+#[derive(Clone, Default)]
+pub struct SecretEnv(pub Zeroizing<Vec<String>>);
+
+impl std::fmt::Debug for SecretEnv {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SecretEnv").finish_non_exhaustive()
     }
 }
 

@@ -121,6 +121,11 @@ impl ContainerState {
         (self.owner() == Owner::Task).then(|| self.labels())
     }
 
+    /// Returns whether the container runs a build step. Only those are created without an image.
+    pub fn is_build(&self) -> bool {
+        self.spec().image.is_empty()
+    }
+
     /// The labels, which a user may have chosen.
     pub fn labels(&self) -> &BTreeMap<String, String> {
         &self.record.spec.labels
@@ -216,6 +221,7 @@ impl Record {
             pid,
             ipc,
             files: _,
+            secret_env: _,
             kept,
         } = with;
         self.kept = kept.unwrap_or_else(|| std::mem::take(&mut self.kept));

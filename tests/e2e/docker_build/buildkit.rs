@@ -5,7 +5,7 @@ use support::{REGISTRY, Registry, eventually, program};
 use super::Docker;
 
 /// Docker's command with its plugins.
-fn start() -> Option<Docker> {
+pub(super) fn start() -> Option<Docker> {
     let plugin = program("cli-plugins/docker-buildx")?;
     let docker = Docker { buildkit: "1", ..Docker::start()? };
     let folder = plugin.parent().expect("plugins are in a folder").display().to_string();

@@ -73,6 +73,9 @@ pub struct BuildFlags {
     /// Network of RUN commands: default, none, host, or one by name
     #[arg(long, value_name = "NETWORK", default_value = "")]
     pub network: String,
+    /// Grant a privilege to the Dockerfile: network.host allows 'RUN --network=host'
+    #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',')]
+    pub allow: Vec<String>,
     /// Line for the hosts file of RUN commands; repeatable
     #[arg(long, value_name = "HOST:IP")]
     pub add_host: Vec<String>,
@@ -217,6 +220,7 @@ impl BuildFlags {
             ImageRef::parse(tag)?;
             wanted.push(("t", tag));
         }
+        wanted.extend(self.allow.iter().map(|name| ("allow", name.as_str())));
         wanted.extend(self.add_host.iter().map(|line| ("extrahosts", line.as_str())));
         Ok(path(&["build"], &wanted))
     }

@@ -60,6 +60,7 @@ fn flags(build: &StackBuild, name: &str) -> BuildFlags {
         cache_from: build.cache_from.clone(),
         platform: build.platforms.join(","),
         network: build.network.clone(),
+        allow: build.entitlements.clone(),
         add_host: build.extra_hosts.iter().map(|line| line.replacen('=', ":", 1)).collect(),
         folder: build.context.clone(),
         ..BuildFlags::default()

@@ -23,7 +23,7 @@ use crate::plan::{
 };
 use crate::profile;
 use crate::removal;
-use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretFile};
+use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretEnv, SecretFile};
 use crate::state::{Record, now};
 use crate::volume::{self, Content};
 use crate::{Container, EngineError, Phase, cdi, cgroup};
@@ -96,7 +96,10 @@ impl Engine {
         let (engine, id) = (self.clone(), id.to_owned());
         let draft = blocking(move || engine.draft(&id, spec, rootfs)).await?;
         let pid = match draft.record.spec.owner {
-            Owner::Task => Some(self.spawn_shim(&draft.record, draft.files, ready(true)).await?),
+            Owner::Task => {
+                let env = SecretEnv::default();
+                Some(self.spawn_shim(&draft.record, draft.files, env, ready(true)).await?)
+            }
             Owner::User => None,
         };
         let entry = Arc::new(Entry::new(draft.record, Phase::Created));
@@ -355,6 +358,7 @@ impl Engine {
         &self,
         record: &Record,
         files: Vec<SecretFile>,
+        secret_env: SecretEnv,
         surrounded: impl Future<Output = bool>,
     ) -> Result<i32, EngineError> {
         let context = format!("start the shim of container {}", record.name);
@@ -385,7 +389,7 @@ impl Engine {
             .map_err(io)?;
         if let Some(mut input) = child.stdin.take() {
             // This fails if the shim has ended early. Its report has the reason.
-            let sent = send_files(&mut input, &files).await;
+            let sent = send_secrets(&mut input, &secret_env, &files).await;
             let last = if surrounded.await { &b""[..] } else { CALLED_OFF };
             if sent.is_ok() {
                 let _ = input.write_all(last).await;
@@ -436,10 +440,14 @@ fn volume_mount(
     }
 }
 
-async fn send_files(
+/// Writes the secret variables as one line of JSON, then each file after its header.
+async fn send_secrets(
     input: &mut tokio::process::ChildStdin,
+    env: &SecretEnv,
     files: &[SecretFile],
 ) -> std::io::Result<()> {
+    input.write_all(&zeroize::Zeroizing::new(serde_json::to_vec(&*env.0)?)).await?;
+    input.write_all(b"\n").await?;
     for file in files {
         let header = FileHeader {
             target: file.target.clone(),

@@ -13,7 +13,7 @@ use super::create::write_files;
 use super::events::{ContainerAction, tell};
 use super::{Engine, Entry, Live, blocking};
 use crate::plan::file;
-use crate::spec::{RemoveVolumes, Surroundings};
+use crate::spec::{RemoveVolumes, SecretEnv, Surroundings};
 use crate::state::{Record, now};
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
@@ -98,9 +98,10 @@ impl Engine {
     ) -> Result<(), EngineError> {
         let mut record = Record::clone(&entry.record());
         record.was_set_up = true;
-        let mut files = Vec::new();
+        let (mut files, mut secret_env) = (Vec::new(), SecretEnv::default());
         if let Some(mut surroundings) = surroundings {
             files = mem::take(&mut surroundings.files);
+            secret_env = mem::take(&mut surroundings.secret_env);
             record.surround(surroundings);
         }
         let engine = self.clone();
@@ -113,7 +114,7 @@ impl Engine {
         // Only the start itself must not come before the disk has the record.
         let (written, spawned) = tokio::join!(
             self.write_record(record.clone()),
-            self.spawn_shim(&record, files, surrounded)
+            self.spawn_shim(&record, files, secret_env, surrounded)
         );
         let pid = spawned?;
         *entry.record.write() = record;

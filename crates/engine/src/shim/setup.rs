@@ -99,6 +99,7 @@ fn create(
             failure(reason)
         }
     })?;
+    let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets = secrets::mount(&plan, run, std::io::stdin().lock()).map_err(failure)?;
     let _network = hold_network(&mut plan, host);
     let root = Root::open(&root_path).map_err(|e| failure(format!("open root: {e}")))?;
@@ -118,6 +119,7 @@ fn create(
         config: &config,
         root: &root_path,
         user: &user,
+        secret_env: &secret_env.0,
         confinement: Confinement {
             capabilities: plan.capabilities.clone(),
             filter,

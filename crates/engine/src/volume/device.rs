@@ -70,7 +70,7 @@ impl Device {
         if recursive || words.contains(&"bind") {
             let path = PathBuf::from(device);
             if !path.is_absolute() {
-                return Err(format!("device {device} must be an absolute path of the node"));
+                return Err("device must be an absolute path of the node".to_owned());
             }
             let (read_only, flags) = (words.contains(&"ro"), bind_flags(&words));
             return Ok(Some(Self::Path { path, read_only, recursive, flags }));
@@ -107,8 +107,13 @@ pub fn mount_on(place: &Path, device: &Device) -> Result<(), String> {
     mount(Some(device.as_str()), target.as_str(), Some(kind.as_str()), *flags, Some(data.as_str()))
         .map_err(|errno| match errno {
             Errno::ENODEV => format!("the kernel of this node knows no file system {kind}"),
-            errno => format!("mount {device} as {kind}: {}", errno.desc()),
+            errno => format!("mount {} as {kind}: {}", printable(device), errno.desc()),
         })
+}
+
+/// Returns a device or host for an error message, unless it may contain credentials. Viewers can read the errors of tasks.
+fn printable(source: &str) -> &str {
+    if source.contains(['@', '?', '=']) { "<redacted>" } else { source }
 }
 
 /// Unmounts all file systems on `place`. Running containers keep theirs.
@@ -154,18 +159,21 @@ fn with_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>
         None => Some(host.to_owned()),
     };
     let name = name.filter(|name| !name.is_empty()).ok_or("no server is named: want o: addr=…")?;
-    data.push(format!("addr={}", address(&name)?));
+    // The name may be a fragment of the credentials in the device.
+    let shown = if printable(device) == device { printable(&name) } else { "the server" };
+    data.push(format!("addr={}", address(&name, shown)?));
     Ok(data)
 }
 
-fn address(host: &str) -> Result<IpAddr, String> {
+/// Resolves `host`. Errors name it `shown`.
+fn address(host: &str, shown: &str) -> Result<IpAddr, String> {
     if let Ok(address) = host.trim_matches(['[', ']']).parse() {
         return Ok(address);
     }
-    let found = (host, 0).to_socket_addrs().map_err(|e| format!("look up {host}: {e}"))?;
+    let found = (host, 0).to_socket_addrs().map_err(|e| format!("look up {shown}: {e}"))?;
     let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
     found.sort_by_key(IpAddr::is_ipv6);
-    found.first().copied().ok_or_else(|| format!("{host} has no address"))
+    found.first().copied().ok_or_else(|| format!("{shown} has no address"))
 }
 
 #[cfg(test)]
@@ -222,6 +230,8 @@ mod tests {
             told("cifs", "//10.0.0.9/x", &["vers=3"]).as_deref(),
             Ok("vers=3,addr=10.0.0.9")
         );
+        let error = told("cifs", "//u:hunter2\0/x@server/share", &[]).unwrap_err();
+        assert!(error.starts_with("look up the server"), "{error}");
         assert_eq!(told("tmpfs", "tmpfs", &["size=1m"]).as_deref(), Ok("size=1m"));
         assert!(told("nfs", ":/x", &[]).unwrap_err().contains("no server is named"));
     }

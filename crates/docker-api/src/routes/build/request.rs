@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::{Value, json};
-use swarm_build::{Given, Request};
+use swarm_build::{Entitlement, Given, Request};
 use swarm_containers::settings::Endpoint;
 use zeroize::Zeroizing;
 
@@ -64,11 +64,18 @@ pub async fn read(api: &Api, query: &Query) -> Result<Request> {
         cache_from: names(query.text("cachefrom"))?,
         platform: platform(query)?,
         settings,
+        entitlements: entitlements(query)?,
         resources: spec.resources,
         ulimits: spec.ulimits,
         shm_size: spec.shm_size,
         ..Request::default()
     })
+}
+
+/// Parses `allow`, an extension of this API. Docker's classic builder has no entitlements.
+fn entitlements(query: &Query) -> Result<Vec<Entitlement>> {
+    let granted = query.texts("allow").into_iter().map(|name| name.parse::<Entitlement>());
+    granted.map(|parsed| parsed.map_err(|error| Error::invalid(error.to_string()))).collect()
 }
 
 /// What `RUN --mount=type=secret` shows, from a header of our own: Docker's clients have no way to send it here.

@@ -30,6 +30,8 @@ pub struct FirstProcess<'a> {
     /// Mount point of the root filesystem.
     pub root: &'a Path,
     pub user: &'a User,
+    /// Secret variables (`NAME=value`), which are not in the plan or any other file.
+    pub secret_env: &'a [String],
     pub confinement: Confinement,
     /// The user namespace, if the container has one.
     pub entry: Option<Entry>,
@@ -47,7 +49,7 @@ impl FirstProcess<'_> {
         if parent.notify().and_then(|()| parent.wait()).is_err() {
             return 1;
         }
-        let env = process::environment(self.plan, &[], self.user);
+        let env = process::environment(self.plan, self.secret_env, self.user);
         self.or_fail(self.enter(filesystem, parent));
         self.or_fail(self.command(&env));
         if parent.notify().is_err() || self.start.accept().is_err() {

@@ -10,6 +10,7 @@ use nix::mount::{MsFlags, mount as sys_mount};
 use zeroize::Zeroizing;
 
 use crate::plan::{CALLED_OFF, FileHeader, Plan};
+use crate::spec::SecretEnv;
 
 /// Most bytes in one file. The cluster's own limits are far below.
 const MAX_FILE: usize = 16 << 20;
@@ -20,6 +21,15 @@ pub struct SecretFile {
     pub target: PathBuf,
     /// Path on the tmpfs.
     pub source: PathBuf,
+}
+
+/// Reads the secret variables, which precede the files.
+pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
+    let mut line = Zeroizing::new(String::new());
+    input.read_line(&mut line).map_err(|e| format!("read secret variables: {e}"))?;
+    // The parser's error could quote a value.
+    let env = serde_json::from_str(&line).map_err(|_| "read secret variables: invalid JSON")?;
+    Ok(SecretEnv(Zeroizing::new(env)))
 }
 
 /// Reads files until the input ends, which is also the sign that the container's surroundings are there. Without any, nothing is

@@ -1,0 +1,52 @@
+//! A Dockerfile gets the host's network only if the client grants it.
+
+use super::{Docker, buildkit};
+
+/// Succeeds only in the network namespace of the node, which has the node's address.
+fn dockerfile(docker: &Docker, prefix: &str) -> String {
+    let address = docker.cluster.address("m1");
+    format!(
+        "FROM busybox AS base\n{prefix}RUN --network=host ip address | grep {address}/\nFROM base\n"
+    )
+}
+
+#[test]
+fn the_host_network_needs_an_entitlement_in_the_classic_api_swarmctl_and_compose() {
+    let Some(docker) = Docker::start() else { return };
+    let stack = "services: {web: {image: web, build: {context: app, no_cache: true, KEY}}}";
+    docker.write(&[
+        ("app/Dockerfile", &dockerfile(&docker, "")),
+        ("trigger/Dockerfile", &dockerfile(&docker, "ONBUILD ")),
+        ("denied.yaml", &stack.replace("KEY", "privileged: false")),
+        ("granted.yaml", &stack.replace("KEY", "entitlements: [network.host]")),
+    ]);
+    let ctl = |line: &str| {
+        let line = format!("cd {} && swarmctl {line}", docker.folder.path().display());
+        docker.cluster.shell("m1", &line)
+    };
+    let assert_denied = |outcome: support::Outcome| {
+        let is_denied = outcome.code != Some(0) && outcome.stderr.contains("--allow network.host");
+        assert!(is_denied, "{outcome:?}");
+    };
+    assert_denied(docker.run("docker build app"));
+    assert_denied(docker.run("docker build trigger"));
+    docker.run("docker build --network host app").ok();
+    // The step is in the cache now.
+    assert_denied(ctl("build app"));
+    assert_denied(ctl("build --network none app"));
+    ctl("build --no-cache --allow network.host app").ok();
+    assert!(ctl("build --allow security.insecure app").refused().contains("not supported"));
+    ctl(&format!("init --advertise-addr {}", docker.cluster.address("m1"))).ok();
+    assert_denied(ctl("stack deploy -d -c denied.yaml shop"));
+    ctl("stack deploy -d -c granted.yaml shop").ok();
+}
+
+#[test]
+fn the_host_network_needs_an_entitlement_in_buildkit() {
+    let Some(docker) = buildkit::start() else { return };
+    docker.write(&[("app/Dockerfile", &dockerfile(&docker, ""))]);
+    let denied = docker.run("docker build app");
+    assert!(denied.stderr.contains("network.host is not allowed"), "{denied:?}");
+    docker.build("--allow network.host");
+    docker.build("--no-cache --network host");
+}
