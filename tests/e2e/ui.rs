@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ struct Page {
     /// As `HOST:PORT`.
     host: String,
     cookie: String,
+    page_key: String,
 }
 
 impl Drop for Page {
@@ -38,16 +40,18 @@ impl Page {
         BufReader::new(output).read_line(&mut link).expect("a line");
         let link = link.trim().to_owned();
         let host = link.split('/').nth(2).expect("an address").to_owned();
-        Self { process, link, host, cookie: String::new() }
+        Self { process, link, host, cookie: String::new(), page_key: String::new() }
     }
 
     /// Starts it and logs in.
     fn open(command: &mut Command) -> Self {
         let mut page = Self::serve(command);
-        let (head, _) = page.ask("GET", &page.path(), &[], "").expect("the link lets in");
+        let (head, body) = page.ask("GET", &page.path(), &[], "").expect("the link lets in");
         let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
         let cookie = cookie.and_then(|cookie| cookie.split(';').next()).expect("a cookie");
         page.cookie = cookie.to_owned();
+        let key = body.split("data-page-key=\"").nth(1).and_then(|rest| rest.split('"').next());
+        key.unwrap_or("1").clone_into(&mut page.page_key);
         page
     }
 
@@ -93,9 +97,14 @@ impl Page {
 
     /// Does something as the page's script does it.
     fn act(&self, path: &str, body: &str) -> Result<String, String> {
+        self.post(path, &self.page_key, body)
+    }
+
+    fn post(&self, path: &str, page_key: &str, body: &str) -> Result<String, String> {
+        let key = format!("X-Swarm-Page: {page_key}");
         let origin = format!("Origin: http://{}", self.host);
         let kind = "Content-Type: application/x-www-form-urlencoded";
-        let answer = self.ask("POST", path, &[&origin, "X-Swarm-Page: 1", kind], body);
+        let answer = self.ask("POST", path, &[&origin, &key, kind], body);
         answer.map(|(_, body)| body)
     }
 }
@@ -128,6 +137,46 @@ fn a_link_lets_one_browser_in_and_only_its_own_pages_change_something() {
     });
     assert_eq!(page.act(scale, "value=many"), Err("422".into()));
     assert_eq!(page.act("/service/web/remove", ""), Ok("web is removed".into()));
+}
+
+#[test]
+fn deploying_needs_the_page_key_and_cannot_read_local_files_or_variables() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let page = Page::open(cluster.ctl_command("m1", &["ui", "--no-open"]).env("LEAK", "hunter2"));
+    let form = |file: &str| format!("stack=shop&step=deploy&file={}", file.replace(' ', "+"));
+    let service = "services: {web: {image: busybox, environment: [LEAK, 'B=${LEAK}${HOME}']}}";
+    assert_eq!(page.post("/deploy", "1", &form(service)), Err("403".into()));
+    for source in ["file: /etc/passwd", "environment: PATH"] {
+        let file = format!("{{{service}, configs: {{c: {{{source}}}}}}}");
+        assert_eq!(page.act("/deploy", &form(&file)), Err("422".into()), "{source}");
+    }
+    page.act("/deploy", &form(service)).expect("it is deployed");
+    let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
+    let env = cluster.ctl("m1", &["service", "inspect", "-f", format, "shop_web"]).ok();
+    assert_eq!(env, "[B= LEAK]");
+    assert!(!page.get("/service/shop_web").contains("LEAK"), "the cookie alone shows no spec");
+    page.act("/logout", "").expect("it logs out");
+    assert_eq!(page.ask("GET", "/", &[], ""), Err("401".into()));
+}
+
+#[test]
+fn the_login_link_reaches_the_browser_in_a_private_file() {
+    let cluster = Cluster::new(1, 0);
+    let home = TempDir::new().expect("a directory");
+    let (opener, argument) = (home.path().join("xdg-open"), home.path().join("argument"));
+    let script = format!("#!/bin/sh\nprintf %s \"$*\" > {}\n", argument.display());
+    std::fs::write(&opener, script).expect("writable");
+    std::fs::set_permissions(&opener, PermissionsExt::from_mode(0o755)).expect("executable");
+    let mut command = cluster.ctl_command("m1", &["ui"]);
+    let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap_or_default());
+    let page = Page::serve(command.env("PATH", path).env("TMPDIR", home.path()));
+    let file = eventually("the browser is started", || {
+        let argument = std::fs::read_to_string(&argument).unwrap_or_default();
+        if argument.is_empty() { Err("no argument yet".into()) } else { Ok(argument) }
+    });
+    assert!(!file.contains("key="), "{file}");
+    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(std::fs::read_to_string(&file).unwrap().contains(&page.link));
 }
 
 #[test]

@@ -55,6 +55,7 @@ pub struct ApiTls {
     lenient: Arc<ServerConfig>,
     /// For browsers, which show no certificate.
     browsers: Arc<ServerConfig>,
+    certified: Arc<CertifiedKey>,
     /// Half of its certificate's life is over by then.
     pub renew_at: SystemTime,
 }
@@ -83,7 +84,8 @@ impl ApiTls {
             server_config(verifier, certified.clone()).map_err(|e| broken(&e))
         };
         let browsers = Arc::new(browser::config(certified.clone())?);
-        Ok(Self { config: config(true)?, lenient: config(false)?, browsers, renew_at })
+        let (config, lenient) = (config(true)?, config(false)?);
+        Ok(Self { config, lenient, browsers, certified, renew_at })
     }
 
     /// The TLS of a port that also lets in who shows no certificate. A wrong one is refused all the same.

@@ -28,9 +28,35 @@ pub struct Place {
     pub base: PathBuf,
     /// The process's environment over `.env`.
     pub env: BTreeMap<String, String>,
+    /// Whether the sources are denied access to local files. All reads go through the methods of this type, which enforce it.
+    is_isolated: bool,
 }
 
 impl Place {
+    /// Creates a place without variables and without access to local files.
+    pub fn isolated() -> Self {
+        Self { base: "/".into(), env: BTreeMap::new(), is_isolated: true }
+    }
+
+    /// Fails if the sources must not depend on the files or directories of this machine.
+    pub fn check_access(&self) -> io::Result<()> {
+        if self.is_isolated {
+            let message = "local files are not available in an isolated deployment";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+        }
+        Ok(())
+    }
+
+    /// Reads a text file that a source refers to.
+    pub fn read_text(&self, path: &Path) -> io::Result<String> {
+        self.check_access().and_then(|()| read_text(path))
+    }
+
+    /// Reads a file of at most `max` bytes that a source refers to.
+    pub fn read_bytes(&self, path: &Path, max: usize) -> io::Result<Vec<u8>> {
+        self.check_access().and_then(|()| read_bytes(path, max))
+    }
+
     /// Finds the folder and reads its `.env`, if there is one.
     pub fn new(
         sources: &[Source],
@@ -65,7 +91,7 @@ impl Place {
             }
         }
         known.extend(env.iter().map(|(key, value)| (key.clone(), value.clone())));
-        Ok(Self { base: normal(&base), env: known })
+        Ok(Self { base: normal(&base), env: known, is_isolated: false })
     }
 
     /// The absolute path for a path in a compose file; `~` is the user's home.
@@ -98,13 +124,13 @@ pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Problem> {
 }
 
 /// Reads a text file.
-pub fn read_text(path: &Path) -> io::Result<String> {
+fn read_text(path: &Path) -> io::Result<String> {
     let bytes = read_bytes(path, MAX_TEXT)?;
     String::from_utf8(bytes).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }
 
 /// Reads a regular file of at most `max` bytes. Others are refused, because reading a pipe or a device may never end.
-pub fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
+fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
     let metadata = std::fs::metadata(path)?;
     let kind = metadata.file_type();
     if kind.is_char_device() && metadata.rdev() == NULL_DEVICE {

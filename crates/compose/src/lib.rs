@@ -56,13 +56,27 @@ pub fn load(
     env: &BTreeMap<String, String>,
     stack: &str,
 ) -> Result<Stack, ComposeErrors> {
+    let mut report = Report::default();
+    let place = Place::new(sources, env, &mut report)?;
+    load_at(sources, &place, stack, report)
+}
+
+/// Like [`load`], for untrusted sources. No variable is set, no `.env` file is read, and a reference to a local file is an error.
+pub fn load_isolated(sources: &[Source], stack: &str) -> Result<Stack, ComposeErrors> {
+    load_at(sources, &Place::isolated(), stack, Report::default())
+}
+
+fn load_at(
+    sources: &[Source],
+    place: &Place,
+    stack: &str,
+    mut report: Report,
+) -> Result<Stack, ComposeErrors> {
     if let Err(error) = swarm_api::name::service(stack) {
         return Err(nowhere(format!("invalid stack name: {error}")).into());
     }
-    let mut report = Report::default();
-    let place = Place::new(sources, env, &mut report)?;
-    let root = read(sources, &place, true, &mut report)?;
-    let converted = convert::convert(&root, stack, &place, &mut report);
+    let root = read(sources, place, true, &mut report)?;
+    let converted = convert::convert(&root, stack, place, &mut report);
     if converted.services.is_empty() && report.problems.is_empty() {
         report.problems.push(nowhere("there are no services in the compose file".into()));
     }

@@ -116,6 +116,8 @@ pub struct StackBuild {
     /// Empty: that of the node that builds.
     pub platforms: Vec<String>,
     pub network: String,
+    /// Privileges granted to the Dockerfile, such as `network.host`.
+    pub entitlements: Vec<String>,
     /// Lines such as `name:address`.
     pub extra_hosts: Vec<String>,
     pub cache_from: Vec<String>,

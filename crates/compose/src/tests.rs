@@ -3,6 +3,7 @@
 mod conversion;
 mod coverage;
 mod errors;
+mod isolation;
 mod merging;
 mod properties;
 mod rendering;

@@ -2,7 +2,10 @@
 //!
 //! The page asks by the connection that all commands have, so it works wherever they do, and may do what they may.
 
+mod deploy;
+
 use std::convert::Infallible;
+use std::io::{self, Write};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +13,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::GetClusterRequest;
-use swarm_ui::{Busy, Deploy, Deployed, Deployment, Line, Site, SiteConfig, User};
-use tokio::io::AsyncWriteExt;
+use swarm_ui::{Busy, Deploy, Line, Site, SiteConfig, User};
+use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::sleep;
 
+use self::deploy::Subprocess;
 use crate::client::{Client, ask};
 use crate::connection::{self, Ways};
 use crate::endpoint::Endpoint;
@@ -52,15 +56,14 @@ impl UiFlags {
         let listener = listener.with_context(|| format!("listen on port {}", self.port))?;
         let port = listener.local_addr()?.port();
         let hosts = [ADDRESS, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
-        let deploy: Arc<dyn Deploy> = Arc::new(Itself { target: target.words() });
+        let deploy: Arc<dyn Deploy> = Arc::new(Subprocess { target: target.words() });
         let site =
             Site::new(SiteConfig { line: line.clone(), hosts, deploy: Some(deploy), door: None });
         let address = format!("http://{ADDRESS}:{port}{}", site.invite(User::new(name, line)));
         output::line(&address)?;
         output::note("This link lets one browser in, within two minutes. Ctrl-C ends the page.");
-        if !self.no_open {
-            open(&address);
-        }
+        // The file must exist until the browser has read it. Without a browser, the printed link is enough.
+        let _redirect = if self.no_open { None } else { open(&address).ok() };
         tokio::select! {
             never = serve(&site, &listener) => match never {},
             interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
@@ -89,49 +92,17 @@ fn name_of(ways: &Ways) -> String {
     }
 }
 
-/// Opens the user's browser. Where there is none, the address is printed all the same.
-fn open(address: &str) {
+/// Opens the login link in the user's browser. Other users can read the arguments of a process, so the browser gets the path of
+/// a private file (mode 0600) that redirects to the link.
+fn open(address: &str) -> io::Result<NamedTempFile> {
+    let mut redirect =
+        tempfile::Builder::new().prefix("swarmctl-ui-").suffix(".html").tempfile()?;
+    write!(redirect, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={address}\">")?;
     let mut command = Command::new("xdg-open");
-    command.arg(address).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    if let Ok(mut opening) = command.spawn() {
-        tokio::spawn(async move { opening.wait().await });
-    }
-}
-
-/// Deploys stacks by `swarmctl stack deploy`, which has the words for everything that may be wrong.
-struct Itself {
-    /// Name the cluster.
-    target: Vec<String>,
-}
-
-impl Deploy for Itself {
-    fn deploy(&self, deployment: Deployment) -> Deployed {
-        let target = self.target.clone();
-        Box::pin(async move {
-            match run(target, &deployment).await {
-                Ok((true, said)) => Ok(said),
-                Ok((false, said)) => Err(said),
-                Err(error) => Err(format!("{error:#}")),
-            }
-        })
-    }
-}
-
-/// Whether it has succeeded, and all that it has said.
-async fn run(target: Vec<String>, deployment: &Deployment) -> Result<(bool, String)> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(target).args(["stack", "deploy", "--compose-file=-"]);
-    // The page shows what becomes of it.
-    command.arg(if deployment.is_dry() { "--dry-run" } else { "--detach=true" });
-    command.args(deployment.prune.then_some("--prune")).args(["--", &deployment.stack]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut running = command.spawn().context("run swarmctl stack deploy")?;
-    if let Some(mut input) = running.stdin.take() {
-        input.write_all(deployment.file.as_bytes()).await?;
-    }
-    let ended = running.wait_with_output().await?;
-    let said = [ended.stdout, ended.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    Ok((ended.status.success(), said.concat()))
+    command.arg(redirect.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut opening = command.spawn()?;
+    tokio::spawn(async move { opening.wait().await });
+    Ok(redirect)
 }
 
 #[cfg(test)]

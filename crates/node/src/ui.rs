@@ -51,7 +51,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     });
     let local = Client::within(local);
     let calls = Mutex::new(Calls { router, session: host.session.subscribe() });
-    let door = Clients { calls, session: host.session.subscribe() };
+    let door = Clients { calls, session: host.session.subscribe(), tls: known.clone() };
     // The site spawns the tasks that render pages on the runtime that is current.
     let entered = host.budgets.runtime(Tier::Browser.pool()).enter();
     let site = Site::new(SiteConfig {
@@ -114,9 +114,14 @@ struct Clients {
     /// The lock is there because services of gRPC are not `Sync`; it is held only to clone them.
     calls: Mutex<Calls>,
     session: watch::Receiver<SessionState>,
+    tls: watch::Receiver<Option<ApiTls>>,
 }
 
 impl Door for Clients {
+    fn is_server_name(&self, name: &str) -> bool {
+        self.tls.borrow().as_ref().is_some_and(|tls| tls.is_valid_for(name))
+    }
+
     fn admit(&self, proof: &Proof, from: Option<SocketAddr>) -> Result<User, String> {
         let message = proof.message.as_bytes();
         let digest = signer(&proof.certificate, message, &proof.signature);

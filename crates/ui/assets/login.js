@@ -1,6 +1,11 @@
 "use strict";
 // Logs in with the file that `swarmctl client create` has made. The page signs with the key in it, and sends the signature only.
 
+// Unlike the cookie, local storage is not shared with other ports of the host.
+const storePageKey = (key) => localStorage.setItem("key", key);
+// The page behind a login link carries the key.
+if (document.body.dataset.pageKey) storePageKey(document.body.dataset.pageKey);
+
 const form = document.querySelector("#login");
 const said = document.querySelector("#login [role=status]");
 
@@ -32,14 +37,13 @@ form?.addEventListener("submit", async (event) => {
     const [file] = form.elements.file.files;
     const found = texts(new Uint8Array(await file.arrayBuffer()));
     if (!found["key.pem"] || !found["cert.pem"]) throw new Error("this is no file of swarmctl client create");
-    const { time } = form.dataset;
-    const signature = await sign(found["key.pem"], `swarm login\n${location.host}\n${time}`);
-    const body = new URLSearchParams({ certificate: found["cert.pem"], time, signature });
+    const challenge = await (await fetch("/login/challenge")).text();
+    const signature = await sign(found["key.pem"], `swarm login\n${location.host}\n${challenge}`);
+    const body = new URLSearchParams({ certificate: found["cert.pem"], challenge, signature });
     const answer = await fetch("/login", { method: "POST", headers: { "x-swarm-page": "1" }, body });
     const key = await answer.text();
     if (!answer.ok) throw new Error(key);
-    // Unlike the cookie, this is for no other port of the host.
-    localStorage.setItem("key", key);
+    storePageKey(key);
     location.replace(location.pathname === "/login" ? "/" : location.href);
   } catch (error) {
     said.textContent = `It cannot let you in: ${error.message}.`;

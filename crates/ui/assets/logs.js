@@ -25,7 +25,7 @@ for (const panel of findAll("[data-log]")) {
   };
 
   const connect = () => {
-    source = new EventSource(`/log?${panel.dataset.log}${last ? `&after=${last}` : ""}`);
+    source = new EventSource(`/log?${panel.dataset.log}&key=${pageKey()}${last ? `&after=${last}` : ""}`);
     source.addEventListener("lines", (event) => {
       const { lines = [], gaps = [] } = JSON.parse(event.data);
       lines.forEach(put);

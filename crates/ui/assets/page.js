@@ -13,8 +13,8 @@ function make(name, attributes = {}, ...inside) {
   return element;
 }
 
-// What shows that a page of this server asks. Whoever came by a link has no key and needs none.
-const pageKey = () => localStorage.getItem("key") ?? "1";
+// The session's page key, stored by login.js. The server requires it for everything but page loads.
+const pageKey = () => localStorage.getItem("key") ?? "";
 
 // Times. The words are those of `age` in view/words.rs.
 
@@ -292,6 +292,13 @@ function ask(button) {
 document.addEventListener("click", (event) => {
   const button = event.target.closest("[data-ask]");
   if (button) ask(button);
+});
+
+find("#logout").addEventListener("click", async () => {
+  const [message, isDone] = await send("/logout", {});
+  if (!isDone) return say(message, true);
+  localStorage.removeItem("key");
+  location.assign("/login");
 });
 
 find("#theme").addEventListener("click", () => {

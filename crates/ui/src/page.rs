@@ -88,6 +88,7 @@ impl Frame<'_> {
                 span #fresh hidden { "live" }
                 button #theme type="button" aria-label="Light or dark" { "◐" }
                 span.user { (self.user) }
+                button #logout type="button" { "Log out" }
             }
         }
     }
@@ -123,6 +124,10 @@ fn beside(view: &View) -> Markup {
             section.panel { h2 { "Who did what" } div data-load="/panel/audit" data-every="2" {} }
         },
         View::Service(name) => html! {
+            details #settings {
+                summary { "Settings" }
+                div data-load={ "/panel/settings/" (name) } data-after-change {}
+            }
             (log(&format!("service={name}")))
             (usage_of(&format!("service={name}")))
             section.panel {
@@ -220,18 +225,18 @@ pub fn plain(title: &str, text: &str) -> String {
     alone(title, &html! { p { (text) } })
 }
 
-/// A page for somebody who is not logged in. With `time`, seconds since 1970, he can do so here.
-pub fn login(time: Option<u64>) -> String {
-    let Some(time) = time else {
+/// The page for requests without a session. The TLS server `has_form` to log in with.
+pub fn login(has_form: bool) -> String {
+    if !has_form {
         let text = "Run swarmctl ui on your machine: it opens this page for you.";
         return plain("Log in", text);
-    };
+    }
     let form = html! {
         p {
             "Choose the file that " code { "swarmctl client create" } " has made for you. "
             "Its key stays in your browser."
         }
-        form #login data-time=(time) {
+        form #login {
             input type="file" name="file" required accept=".dockercontext"
                 aria-label="File of the client";
             button.main type="submit" { "Log in" }
@@ -259,8 +264,9 @@ fn alone(title: &str, inside: &Markup) -> String {
     page.into_string()
 }
 
-/// Leads on to the map. It is a page of its own: a cookie for this site alone is not sent where another site has led.
-pub fn welcome() -> String {
+/// Stores the page key and redirects to the map. An HTTP redirect would not do: browsers omit a `SameSite=Strict` cookie after
+/// a cross-site navigation.
+pub fn welcome(page_key: &str) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -268,8 +274,9 @@ pub fn welcome() -> String {
                 meta charset="utf-8";
                 title { "Logged in" }
                 meta http-equiv="refresh" content="0; url=/";
+                script src=(asset::path("login.js")) defer {}
             }
-            body { p { a href="/" { "Go on" } } }
+            body data-page-key=(page_key) { p { a href="/" { "Go on" } } }
         }
     };
     page.into_string()

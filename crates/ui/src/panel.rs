@@ -9,6 +9,7 @@ use swarm_api::{
     UsageSample, UsageSeries, time,
 };
 use swarm_client::{CallError, Client, ask};
+use swarm_docker_json::attachment::Networks;
 use swarm_docker_json::history::versions as versions_of;
 use swarm_docker_json::words::without_digest;
 
@@ -88,6 +89,16 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
             } }
         }
     })
+}
+
+/// The spec of a service, as `service inspect` shows it. It is requested as the user, so the managers redact it for that role.
+pub async fn settings(client: &Client, mirror: &Mirror, name: String) -> Result<Markup, CallError> {
+    let request = GetServiceRequest { service: name };
+    let service = ask!(client, get_service, request)?.service.unwrap_or_default();
+    let networks: Vec<_> = mirror.read().networks.values().cloned().collect();
+    let inspect = swarm_docker_json::service::service(&service, &Networks::new(&networks));
+    let spec = serde_json::to_string_pretty(&inspect["Spec"]).unwrap_or_default();
+    Ok(html! { pre tabindex="0" aria-label="Settings" { (spec) } })
 }
 
 fn image(spec: &ServiceSpec) -> String {

@@ -1,7 +1,10 @@
-//! Who uses the pages. Somebody is invited by a key that opens one session, and is then known by his cookie.
+//! Sessions of the web UI, the same for the local and the TLS server. A session has two secrets. Its cookie authenticates page
+//! loads. Its page key is required for everything else, because browsers send cookies to every port of a host: the key is kept
+//! in local storage, which is private to one origin.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -28,26 +31,13 @@ pub struct User {
     pub name: String,
     /// Speaks with the managers in his name, so that they judge what he may do.
     pub line: Line,
-    /// What his pages show besides the cookie, which his browser sends to whoever serves on another port of this host.
-    key: Option<String>,
     is_refused: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl User {
     /// Somebody who may stay for as long as there are pages.
     pub fn new(name: String, line: Line) -> Self {
-        Self { name, line, key: None, is_refused: Arc::new(|| false) }
-    }
-
-    /// Has his pages show `key` for whatever is more than what everybody sees.
-    #[must_use]
-    pub fn with_key(self, key: String) -> Self {
-        Self { key: Some(key), ..self }
-    }
-
-    /// Whether one of his pages asks, which shows this key.
-    pub fn is_on_page(&self, key: Option<&str>) -> bool {
-        self.key.is_none() || self.key.as_deref() == key
+        Self { name, line, is_refused: Arc::new(|| false) }
     }
 
     /// Has him sent away as soon as `is_refused` says so.
@@ -111,7 +101,42 @@ pub struct Sessions(Mutex<Held>);
 #[derive(Default)]
 struct Held {
     invited: HashMap<String, (User, Instant)>,
-    open: HashMap<String, (User, Instant)>,
+    /// By cookie.
+    open: HashMap<String, Session>,
+}
+
+/// The secrets of a new session.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Credentials {
+    pub cookie: String,
+    pub page_key: String,
+}
+
+struct Session {
+    user: User,
+    page_key: String,
+    last_seen: Instant,
+    /// Set when the session is removed, which closes its streams and terminals.
+    is_closed: Arc<AtomicBool>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The user of a request with a valid cookie.
+pub struct Authenticated {
+    pub user: User,
+    /// Whether the request also had the session's page key.
+    pub has_page_key: bool,
+}
+
+/// Compares two secrets in a time that does not depend on their common prefix.
+fn is_same_secret(one: &str, other: &str) -> bool {
+    let difference = one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
+    one.len() == other.len() && difference == 0
 }
 
 impl Sessions {
@@ -124,8 +149,8 @@ impl Sessions {
         key
     }
 
-    /// Opens a session, and returns its cookie.
-    pub fn enter(&self, key: &str) -> Result<String, UnknownKey> {
+    /// Exchanges a one-time token for a session.
+    pub fn enter(&self, key: &str) -> Result<Credentials, UnknownKey> {
         let mut held = self.0.lock();
         match held.invited.remove(key) {
             Some((user, invited)) if invited.elapsed() < KEY_LIFE => Ok(held.open(user)),
@@ -133,56 +158,71 @@ impl Sessions {
         }
     }
 
-    /// Opens a session for somebody who has proved who he is, and returns its cookie.
-    pub fn open(&self, user: User) -> String {
+    /// Opens a session for an authenticated user.
+    pub fn open(&self, user: User) -> Credentials {
         self.0.lock().open(user)
     }
 
-    /// Whose cookie it is.
-    pub fn user(&self, cookie: &str) -> Option<User> {
+    /// Authenticates a request by its cookie and page key.
+    pub fn authenticate(&self, cookie: &str, page_key: &str) -> Option<Authenticated> {
         let mut held = self.0.lock();
-        let (user, seen) = held.open.get_mut(cookie)?;
-        if seen.elapsed() < SESSION_LIFE && !(user.is_refused)() {
-            *seen = Instant::now();
-            return Some(user.clone());
+        let session = held.open.get_mut(cookie)?;
+        if session.last_seen.elapsed() < SESSION_LIFE && !(session.user.is_refused)() {
+            session.last_seen = Instant::now();
+            let has_page_key = is_same_secret(&session.page_key, page_key);
+            return Some(Authenticated { user: session.user.clone(), has_page_key });
         }
         held.open.remove(cookie);
         None
     }
+
+    /// Ends a session.
+    pub fn close(&self, cookie: &str) {
+        self.0.lock().open.remove(cookie);
+    }
 }
 
 impl Held {
-    fn open(&mut self, user: User) -> String {
-        self.open.retain(|_, (_, seen)| seen.elapsed() < SESSION_LIFE);
+    fn open(&mut self, user: User) -> Credentials {
+        self.open.retain(|_, session| session.last_seen.elapsed() < SESSION_LIFE);
         if self.open.len() >= SESSIONS
             && let Some(cookie) = self.dispensable()
         {
             self.open.remove(&cookie);
         }
-        let cookie = random_id();
-        self.open.insert(cookie.clone(), (user, Instant::now()));
-        cookie
+        let is_closed = Arc::new(AtomicBool::new(false));
+        let (closed, is_revoked) = (is_closed.clone(), user.is_refused.clone());
+        let user = user.until(move || closed.load(Ordering::Relaxed) || is_revoked());
+        let (cookie, page_key) = (random_id(), random_id());
+        let session =
+            Session { user, page_key: page_key.clone(), last_seen: Instant::now(), is_closed };
+        self.open.insert(cookie.clone(), session);
+        Credentials { cookie, page_key }
     }
 
     /// The cookie of the session that makes room for another one: of whoever has most, so that he logs out nobody but himself.
     fn dispensable(&self) -> Option<String> {
         let mut counts: HashMap<&str, usize> = HashMap::new();
-        for (user, _) in self.open.values() {
+        for Session { user, .. } in self.open.values() {
             *counts.entry(&user.name).or_default() += 1;
         }
         let (most, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        let his = self.open.iter().filter(|(_, (user, _))| user.name == most);
-        his.min_by_key(|(_, (_, seen))| *seen).map(|(cookie, _)| cookie.clone())
+        let his = self.open.iter().filter(|(_, session)| session.user.name == most);
+        his.min_by_key(|(_, session)| session.last_seen).map(|(cookie, _)| cookie.clone())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
     use swarm_client::Client;
 
     use super::*;
+
+    impl Sessions {
+        fn user(&self, cookie: &str) -> Option<User> {
+            self.authenticate(cookie, "").map(|found| found.user)
+        }
+    }
 
     fn user() -> User {
         named("ann")
@@ -197,7 +237,7 @@ mod tests {
     async fn a_key_opens_one_session_and_not_for_long() {
         let sessions = Sessions::default();
         let (first, second) = (sessions.invite(user()), sessions.invite(user()));
-        let cookie = sessions.enter(&first).unwrap();
+        let cookie = sessions.enter(&first).unwrap().cookie;
         assert_eq!(sessions.user(&cookie).map(|user| user.name).as_deref(), Some("ann"));
         assert_eq!(sessions.enter(&first), Err(UnknownKey));
         assert!(sessions.user(&first).is_none(), "a key is no cookie");
@@ -211,7 +251,7 @@ mod tests {
     async fn who_is_refused_meanwhile_is_logged_in_no_more() {
         let (sessions, is_refused) = (Sessions::default(), Arc::new(AtomicBool::new(false)));
         let asked = is_refused.clone();
-        let cookie = sessions.open(user().until(move || asked.load(Ordering::Relaxed)));
+        let cookie = sessions.open(user().until(move || asked.load(Ordering::Relaxed))).cookie;
         assert!(sessions.user(&cookie).is_some());
         is_refused.store(true, Ordering::Relaxed);
         assert!(sessions.user(&cookie).is_none());
@@ -230,8 +270,8 @@ mod tests {
     #[tokio::test]
     async fn who_logs_in_again_and_again_logs_out_nobody_else() {
         let sessions = Sessions::default();
-        let ann = sessions.open(user());
-        let eve: Vec<String> = (0..=SESSIONS).map(|_| sessions.open(named("eve"))).collect();
+        let ann = sessions.open(user()).cookie;
+        let eve: Vec<String> = (0..=SESSIONS).map(|_| sessions.open(named("eve")).cookie).collect();
         let left = [&ann, &eve[0], &eve[SESSIONS]].map(|cookie| sessions.user(cookie).is_some());
         assert_eq!(left, [true, false, true]);
     }

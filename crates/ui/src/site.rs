@@ -4,6 +4,7 @@ mod budget;
 pub mod deploy;
 pub mod door;
 mod guard;
+mod login;
 mod refusal;
 
 use std::io;
@@ -14,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use axum::extract::{Extension, Form, Path, Query, Request, State, WebSocketUpgrade};
-use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HOST, SET_COOKIE};
+use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
@@ -30,7 +31,7 @@ use swarm_api::id::random_id;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::deploy::{Deploy, Deployment};
-use self::door::{Claim, Door};
+use self::door::{Challenges, Door};
 use self::refusal::Refusal;
 use crate::action::{ServiceAction, set_availability};
 use crate::asset::ASSETS;
@@ -62,8 +63,8 @@ pub struct Busy(pub Arc<AtomicBool>);
 pub struct SiteConfig {
     /// By which the copy of the cluster is kept that all users see. Whoever may use the cluster may see it.
     pub line: Line,
-    /// HOST:PORT by which browsers ask: somebody else may have given his own name to this address. Empty where the certificate
-    /// tells it.
+    /// HOST:PORT by which browsers ask: somebody else may have given his own name to this address. With a `door`, the names
+    /// of the certificate apply instead.
     pub hosts: Vec<String>,
     /// Deploys stacks, if that is offered.
     pub deploy: Option<Arc<dyn Deploy>>,
@@ -78,6 +79,7 @@ pub struct Site(Arc<Inner>);
 struct Inner {
     live: Live,
     sessions: Sessions,
+    challenges: Challenges,
     seats: Seats,
     /// Counted apart, because a connection that has become a terminal is the server's no longer.
     terminals: Seats,
@@ -95,7 +97,18 @@ impl Site {
         let cookie = format!("swarm-{}", &random_id()[..8]);
         let SiteConfig { hosts, deploy, door, .. } = config;
         let (sessions, seats, terminals) = Default::default();
-        Self(Arc::new(Inner { live, sessions, seats, terminals, hosts, deploy, door, cookie }))
+        let challenges = Challenges::new();
+        Self(Arc::new(Inner {
+            live,
+            sessions,
+            challenges,
+            seats,
+            terminals,
+            hosts,
+            deploy,
+            door,
+            cookie,
+        }))
     }
 
     /// The path that lets `user` in, once and soon.
@@ -138,18 +151,15 @@ impl Site {
             .route("/panel/audit", get(panel_audit))
             .route("/panel/usage", get(panel_usage))
             .route("/panel/versions/{name}", get(panel_versions))
-            .route("/login", get(log_in).post(prove))
+            .route("/panel/settings/{name}", get(panel_settings))
+            .route("/login", get(login::with_token).post(login::with_signature))
+            .route("/login/challenge", get(login::challenge))
+            .route("/logout", post(login::log_out))
             .route("/assets/{name}", get(asset))
             .fallback(missing)
             .layer(middleware::from_fn(budget::enforce))
             .layer(middleware::from_fn_with_state(self.clone(), guard::guard))
             .with_state(self.clone())
-    }
-
-    /// The cookie that opens a session. Only a server with TLS can ask that it be kept from others.
-    fn cookie(&self, session: &str) -> String {
-        let secure = if self.0.door.is_some() { "; Secure" } else { "" };
-        format!("{}={session}; Path=/; HttpOnly; SameSite=Strict{secure}", self.0.cookie)
     }
 
     fn page(
@@ -352,42 +362,12 @@ async fn panel_versions(
     Ok(fragment(panel::versions(&user.line.client(), name).await?))
 }
 
-#[derive(Deserialize)]
-struct Key {
-    #[serde(default)]
-    key: String,
-}
-
-async fn log_in(State(site): State<Site>, Query(Key { key }): Query<Key>) -> Response {
-    if key.is_empty() {
-        return site.ask_to_log_in();
-    }
-    match site.0.sessions.enter(&key) {
-        Ok(session) => {
-            ([(SET_COOKIE, site.cookie(&session))], Html(page::welcome())).into_response()
-        }
-        Err(error) => {
-            let text =
-                format!("It cannot let you in: {error}. Run swarmctl ui again for a new one.");
-            (StatusCode::FORBIDDEN, Html(page::plain("Not logged in", &text))).into_response()
-        }
-    }
-}
-
-/// Lets somebody in who has a client's key. The answer is what his pages show from then on.
-async fn prove(
+async fn panel_settings(
     State(site): State<Site>,
-    Extension(Remote(from)): Extension<Remote>,
-    headers: HeaderMap,
-    Form(claim): Form<Claim>,
-) -> Result<Response, Refusal> {
-    let door = site.0.door.as_ref().ok_or_else(Refusal::missing)?;
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let proof = claim.proof(host, SystemTime::now()).map_err(Refusal::wrong)?;
-    let user = door.admit(&proof, from).map_err(|why| Refusal(StatusCode::FORBIDDEN, why))?;
-    let key = random_id();
-    let session = site.0.sessions.open(user.with_key(key.clone()));
-    Ok(([(SET_COOKIE, site.cookie(&session))], key).into_response())
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+) -> Result<Html<String>, Refusal> {
+    Ok(fragment(panel::settings(&user.line.client(), site.0.live.mirror(), name).await?))
 }
 
 async fn asset(Path(name): Path<String>) -> Result<Response, Refusal> {

@@ -169,6 +169,9 @@ def enter(page, address, file):
 def log_in(page, address, file):
     """Comes in with a client's file, and is sent away."""
     enter(page, address, file)
+    page.get_by_role("button", name="Log out").click()
+    expect(page.get_by_label("File of the client")).to_be_visible()
+    enter(page, address, file)
     page.locator(".node a").first.click()
     page.get_by_role("button", name="Drain…").click()
     page.get_by_role("button", name="Drain", exact=True).click()

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
+use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -32,6 +34,15 @@ pub(super) fn config(certified: Arc<CertifiedKey>) -> Result<ServerConfig, CaErr
 }
 
 impl ApiTls {
+    /// Returns whether the server certificate is valid for `name`, a DNS name or an IP address.
+    pub fn is_valid_for(&self, name: &str) -> bool {
+        let leaf = self.certified.end_entity_cert().and_then(ParsedCertificate::try_from);
+        match (leaf, ServerName::try_from(name)) {
+            (Ok(leaf), Ok(name)) => verify_server_name(&leaf, &name).is_ok(),
+            _ => false,
+        }
+    }
+
     /// Does the server's side of the handshake with a browser.
     pub async fn accept_browser(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         TlsAcceptor::from(self.browsers.clone()).accept(tcp).await

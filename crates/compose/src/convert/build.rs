@@ -12,6 +12,7 @@ impl<'a> Converter<'a> {
     pub fn build(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
         self.report.keep(build.entries())?;
+        self.report.keep(self.place.check_access().map_err(|error| build.problem(error)))?;
         let (place, report) = (self.place, &mut *self.report);
         let mut text = |key| report.field(&build, key, View::text);
         let context = place.path(text("context").as_deref().unwrap_or("."));
@@ -24,6 +25,7 @@ impl<'a> Converter<'a> {
         let mut texts = |key| report.field(&build, key, View::texts).unwrap_or_default();
         let (platforms, extra_hosts) = (texts("platforms"), texts("extra_hosts"));
         let (cache_from, tags) = (texts("cache_from"), texts("tags"));
+        let entitlements = texts("entitlements");
         let labels = report.field(&build, "labels", View::pairs).unwrap_or_default();
         let mut args = report.field(&build, "args", View::pairs).unwrap_or_default();
         for (entry, _) in report.map(&build, "args") {
@@ -53,6 +55,7 @@ impl<'a> Converter<'a> {
             labels,
             platforms,
             network,
+            entitlements,
             extra_hosts,
             cache_from,
             tags,

@@ -12,7 +12,6 @@ use swarm_api::{
 };
 
 use super::Converter;
-use crate::files::read_text;
 use crate::node::Value;
 use crate::problem::Problem;
 use crate::stack::NAMESPACE_LABEL;
@@ -123,7 +122,7 @@ impl<'a> Converter<'a> {
                 self.report.warn(&item.node.at, &item.path, message);
                 continue;
             }
-            let read = |path: &str| read_text(&self.place.path(path));
+            let read = |path: &str| self.place.read_text(&self.place.path(path));
             let set = item.parsed(|option| privileges.set(option, read));
             self.report.keep(set);
         }

@@ -7,7 +7,6 @@ use swarm_api::template;
 
 use super::Converter;
 use crate::env_file::{self, EnvFile};
-use crate::files::read_text;
 use crate::problem::Problem;
 use crate::view::View;
 
@@ -72,7 +71,7 @@ impl<'a> Converter<'a> {
     ) -> Result<Vec<(String, String)>, Problem> {
         let path = self.place.path(view.str()?);
         let shown = path.display();
-        let text = match read_text(&path) {
+        let text = match self.place.read_text(&path) {
             Ok(text) => text,
             Err(error) if !required && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Vec::new());

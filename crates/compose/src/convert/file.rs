@@ -6,7 +6,6 @@ use swarm_api::{
 };
 
 use super::{Beside, Converter, Named, mode};
-use crate::files::read_bytes;
 use crate::node::Entry;
 use crate::problem::Problem;
 use crate::stack::{StackConfig, StackSecret};
@@ -106,7 +105,7 @@ impl<'a> Converter<'a> {
         let data = match origin {
             "file" => {
                 let path = self.place.path(text);
-                read_bytes(&path, kind.limit).map_err(|error| {
+                self.place.read_bytes(&path, kind.limit).map_err(|error| {
                     view.problem(format!("cannot read {}: {error}", path.display()))
                 })?
             }

@@ -92,6 +92,11 @@ impl<'a> Converter<'a> {
                 item.problem(format!("invalid bind source \"{source}\": want a path of a node"))
             );
         }
+        if !source.starts_with('/') {
+            self.place.check_access().map_err(|error| {
+                item.problem(format!("bind source \"{source}\" must be absolute: {error}"))
+            })?;
+        }
         let path = self.place.path(source);
         path.to_str().map(str::to_owned).ok_or_else(|| {
             item.problem(format!("the path of \"{source}\" is not UTF-8: {}", path.display()))

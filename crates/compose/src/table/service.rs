@@ -23,7 +23,7 @@ pub const KEYS: &[Key] = &[
     but("services.*.build.context", "a folder"),
     yes("services.*.build.dockerfile"),
     yes("services.*.build.dockerfile_inline"),
-    idle("services.*.build.entitlements", BUILT_LATER),
+    but("services.*.build.entitlements", "network.host, which allows `RUN --network=host`"),
     yes("services.*.build.extra_hosts"),
     idle("services.*.build.isolation", "for Windows containers only"),
     yes("services.*.build.labels"),

@@ -4,7 +4,7 @@ use super::*;
 
 /// Merges two texts and shows the service `web`.
 fn merged(base: &str, over: &str) -> Node {
-    let place = Place { base: "/".into(), env: BTreeMap::new() };
+    let place = Place::isolated();
     let sources = [base, over].map(|text| {
         Source::Stdin(format!(
             "services:\n  web:\n    image: i\n    {}\n",

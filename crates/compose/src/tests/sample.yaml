@@ -7,6 +7,7 @@ services:
       dockerfile_inline: FROM a
       args: {A: "1"}
       cache_from: [c]
+      entitlements: [network.host]
       extra_hosts: [h=1.2.3.4]
       labels: {l: m}
       network: none

@@ -50,6 +50,9 @@ pub struct DeployFlags {
     /// Build nothing: use the images as they are
     #[arg(long)]
     no_build: bool,
+    /// Treat the files as untrusted: they cannot read other local files or the environment
+    #[arg(long)]
+    isolated: bool,
     /// Do not wait until the services run
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     detach: Option<bool>,
@@ -80,7 +83,10 @@ impl DeployFlags {
         }
         check_name(&self.stack)?;
         let sources = sources(&self.compose_file).await?;
-        let mut stack = swarm_compose::load(&sources, &environment(), &self.stack)?;
+        let mut stack = match self.isolated {
+            true => swarm_compose::load_isolated(&sources, &self.stack)?,
+            false => swarm_compose::load(&sources, &environment(), &self.stack)?,
+        };
         report_warnings(&stack.warnings, self.strict)?;
         let existing = existing(client).await?;
         let versions = obsolete::versions(&stack, &existing);

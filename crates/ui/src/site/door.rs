@@ -1,53 +1,116 @@
-//! How browsers on other machines log in: their user has a client's file, and the page signs with the key in it. The key stays
-//! there.
+//! Login over TLS. The server issues a challenge, and the login page signs it with the client's private key, which never leaves
+//! the browser. A signature is valid once, for one host name and one server process, for [`CHALLENGE_LIFETIME`].
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Deserialize;
+use swarm_api::id::random_id;
+use tokio::time::Instant;
 
 use crate::session::User;
 
-/// What is signed may be so old: a person has just chosen his file.
-const FRESH: Duration = Duration::from_secs(120);
+/// How long a challenge is valid.
+const CHALLENGE_LIFETIME: Duration = Duration::from_secs(120);
+/// Maximum logins of one client within that time. It bounds the set of used challenges.
+const MAX_RECENT_LOGINS: usize = 256;
+/// Maximum bytes of a challenge.
+const MAX_CHALLENGE: usize = 128;
 
-/// Shows that somebody has a client's key.
+/// Proof of possession of a client's private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// The certificate for the key, in PEM.
+    /// The client certificate, in PEM.
     pub certificate: String,
     pub message: String,
-    /// Of the message, as ECDSA's two numbers one after the other.
+    /// ECDSA signature of the message, as `r` followed by `s`.
     pub signature: Vec<u8>,
 }
 
-/// Knows the clients of a cluster.
+/// Authenticates the clients of a cluster.
 pub trait Door: Send + Sync {
-    /// Whose proof it is, or why he may not come in. `from` is where he is.
+    /// Returns whether the server certificate is valid for `name`, a DNS name or an IP address.
+    fn is_server_name(&self, name: &str) -> bool;
+
+    /// Verifies a proof from the address `from`. Returns its user, or the reason for denying the login.
     fn admit(&self, proof: &Proof, from: Option<SocketAddr>) -> Result<User, String>;
 }
 
-/// What the page sends for it.
+/// The form that the login page submits.
 #[derive(Debug, Deserialize)]
 pub struct Claim {
     certificate: String,
-    /// Seconds since 1970, as the server has said them.
-    time: u64,
-    /// In hexadecimal digits.
+    pub challenge: String,
+    /// The signature in hexadecimal digits.
     signature: String,
 }
 
 impl Claim {
-    /// The proof, which is worth nothing for a server of another name, or later.
-    pub fn proof(self, host: &str, now: SystemTime) -> Result<Proof, String> {
-        let at = UNIX_EPOCH + Duration::from_secs(self.time.min(u64::from(u32::MAX)));
-        if now.duration_since(at).is_ok_and(|age| age > FRESH) || at > now {
-            return Err("this took too long: load the page again".to_owned());
+    /// Returns the proof to verify for a request to `host`.
+    pub fn proof(&self, host: &str) -> Result<Proof, LoginError> {
+        let signature = hex::decode(&self.signature).map_err(|_| LoginError::Signature)?;
+        let message = format!("swarm login\n{host}\n{}", self.challenge);
+        Ok(Proof { certificate: self.certificate.clone(), message, signature })
+    }
+}
+
+/// Why a login is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    #[error("the signature is not hexadecimal")]
+    Signature,
+    #[error("the login challenge has expired or was already used: reload the page")]
+    Challenge,
+    #[error("too many logins with this client: retry in two minutes")]
+    RateLimit,
+}
+
+/// Issues and redeems challenges of the form `SERVER.SECONDS.NONCE`.
+///
+/// Issuing stores nothing, so anonymous requests cannot exhaust memory or evict the challenges of others. A challenge is
+/// recorded only after its signature has been verified.
+pub struct Challenges {
+    /// Distinguishes this process from other managers with the same host name, and from its predecessors.
+    server: String,
+    started: Instant,
+    /// The challenges that each client has redeemed, with their expiry times.
+    used: Mutex<HashMap<String, HashMap<String, Duration>>>,
+}
+
+impl Challenges {
+    pub fn new() -> Self {
+        Self { server: random_id(), started: Instant::now(), used: Mutex::default() }
+    }
+
+    pub fn issue(&self) -> String {
+        format!("{}.{}.{}", self.server, self.started.elapsed().as_secs(), random_id())
+    }
+
+    /// Marks a challenge that `client` has signed as used.
+    pub fn redeem(&self, challenge: &str, client: &str) -> Result<(), LoginError> {
+        let mut used = self.used.lock();
+        let now = self.started.elapsed();
+        let issued = self.issued_at(challenge).filter(|issued| *issued <= now);
+        let expiry = issued.map(|issued| issued + CHALLENGE_LIFETIME);
+        let expiry = expiry.filter(|expiry| now < *expiry).ok_or(LoginError::Challenge)?;
+        used.retain(|_, challenges| {
+            challenges.retain(|_, expiry| now < *expiry);
+            !challenges.is_empty()
+        });
+        let used = used.entry(client.to_owned()).or_default();
+        if used.len() >= MAX_RECENT_LOGINS {
+            return Err(LoginError::RateLimit);
         }
-        let signature = hex::decode(&self.signature);
-        let signature = signature.map_err(|_| "the signature cannot be read".to_owned())?;
-        let message = format!("swarm login\n{host}\n{}", self.time);
-        Ok(Proof { certificate: self.certificate, message, signature })
+        used.insert(challenge.to_owned(), expiry).map_or(Ok(()), |_| Err(LoginError::Challenge))
+    }
+
+    fn issued_at(&self, challenge: &str) -> Option<Duration> {
+        let (server, rest) = challenge.split_once('.')?;
+        let seconds = rest.split_once('.')?.0.parse().ok()?;
+        let is_own = server == self.server && challenge.len() <= MAX_CHALLENGE;
+        is_own.then(|| Duration::from_secs(seconds))
     }
 }
 
@@ -55,14 +118,24 @@ impl Claim {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_proof_is_for_one_server_and_not_for_long() {
-        let claim = |time| Claim { certificate: "c".into(), time, signature: "00ff".into() };
-        let now = UNIX_EPOCH + Duration::from_secs(1000);
-        let proof = claim(990).proof("m1:8443", now).unwrap();
-        assert_eq!((&*proof.message, proof.signature), ("swarm login\nm1:8443\n990", vec![0, 255]));
-        for time in [800, 1001, u64::MAX] {
-            assert!(claim(time).proof("m1:8443", now).is_err(), "{time}");
-        }
+    #[tokio::test(start_paused = true)]
+    async fn a_challenge_is_valid_once_on_its_server_until_it_expires() {
+        let challenges = Challenges::new();
+        let (first, second) = (challenges.issue(), challenges.issue());
+        assert_eq!(Challenges::new().redeem(&first, "ann"), Err(LoginError::Challenge));
+        assert_eq!(challenges.redeem(&first, "ann"), Ok(()));
+        assert_eq!(challenges.redeem(&first, "ann"), Err(LoginError::Challenge));
+        let future = format!("{}.{}.x", challenges.server, u64::MAX);
+        assert_eq!(challenges.redeem(&future, "ann"), Err(LoginError::Challenge));
+        tokio::time::advance(CHALLENGE_LIFETIME).await;
+        assert_eq!(challenges.redeem(&second, "ann"), Err(LoginError::Challenge));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_login_rate_limit_affects_one_client() {
+        let challenges = Challenges::new();
+        let log_in = |client| challenges.redeem(&challenges.issue(), client);
+        assert!((0..MAX_RECENT_LOGINS).all(|_| log_in("eve").is_ok()));
+        assert_eq!((log_in("eve"), log_in("ann")), (Err(LoginError::RateLimit), Ok(())));
     }
 }

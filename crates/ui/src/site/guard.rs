@@ -2,7 +2,6 @@
 //! is.
 
 use std::sync::atomic::Ordering;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -10,6 +9,7 @@ use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, HeaderName, ORIGIN, REFERRER_POLICY,
     UPGRADE, X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Response};
@@ -19,6 +19,7 @@ use super::refusal::Refusal;
 use super::{Busy, Site};
 use crate::page;
 use crate::session::{Seat, User};
+use crate::view::View;
 
 /// Only what this server sends is run or loaded, and nobody frames its pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -94,6 +95,12 @@ fn key_in(query: Option<&str>) -> Option<&str> {
     query?.split('&').find_map(|pair| pair.strip_prefix("key="))
 }
 
+/// Returns whether the session cookie is enough to `GET` a path. Browsers send no page key when they navigate, so these pages
+/// show the state of the cluster, but no specs, logs or audit events.
+fn is_page(path: &str) -> bool {
+    View::at(path).is_some() || ["/usage", "/deploy", "/live"].contains(&path)
+}
+
 /// The value of a cookie.
 pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
@@ -104,9 +111,16 @@ pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
 impl Site {
     /// The page for somebody whom nobody knows.
     pub fn ask_to_log_in(&self) -> Response {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let time = self.0.door.is_some().then_some(now);
-        (StatusCode::UNAUTHORIZED, Html(page::login(time))).into_response()
+        (StatusCode::UNAUTHORIZED, Html(page::login(self.0.door.is_some()))).into_response()
+    }
+
+    /// Returns whether a `Host` header names this server. With TLS, the names are those of the certificate.
+    fn is_own_host(&self, host: &str) -> bool {
+        let Some(door) = &self.0.door else {
+            return self.0.hosts.iter().any(|known| known.eq_ignore_ascii_case(host));
+        };
+        let authority = host.parse::<Authority>().ok().filter(|_| !host.contains('@'));
+        authority.is_some_and(|parsed| door.is_server_name(parsed.host().trim_matches(['[', ']'])))
     }
 
     fn judge(&self, request: &mut Request) -> Result<(), Refusal> {
@@ -115,8 +129,7 @@ impl Site {
         let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let authority = request.uri().authority().map(|authority| authority.as_str());
         let host = text(HOST).or(authority).unwrap_or_default();
-        let hosts = &self.0.hosts;
-        if !hosts.is_empty() && !hosts.iter().any(|known| known.eq_ignore_ascii_case(host)) {
+        if !self.is_own_host(host) {
             return refuse(StatusCode::MISDIRECTED_REQUEST, "this server has another name");
         }
         let is_look = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -131,19 +144,21 @@ impl Site {
             return refuse(StatusCode::FORBIDDEN, "only pages of this server may connect");
         }
         let path = request.uri().path();
-        if path == "/login" || path.starts_with("/assets/") {
+        if ["/login", "/login/challenge"].contains(&path) || path.starts_with("/assets/") {
             return Ok(());
         }
+        let key = headers.get(OWN).and_then(|key| key.to_str().ok());
+        let key = key.or_else(|| key_in(request.uri().query())).unwrap_or_default();
         let session = cookie(headers, &self.0.cookie);
-        let Some(user) = session.and_then(|session| self.0.sessions.user(&session)) else {
+        let Some(found) = session.and_then(|session| self.0.sessions.authenticate(&session, key))
+        else {
             return refuse(StatusCode::UNAUTHORIZED, "log in first");
         };
-        let shown = headers.get(OWN).and_then(|key| key.to_str().ok());
-        let is_for_all = is_look && !headers.contains_key(UPGRADE) && !path.starts_with("/panel/");
-        if !is_for_all && !user.is_on_page(shown.or_else(|| key_in(request.uri().query()))) {
-            return refuse(StatusCode::FORBIDDEN, "this is no page of yours: log in at /login");
+        let is_page_load = is_look && !headers.contains_key(UPGRADE) && is_page(path);
+        if !is_page_load && !found.has_page_key {
+            return refuse(StatusCode::FORBIDDEN, "missing or invalid page key: log in at /login");
         }
-        request.extensions_mut().insert(user);
+        request.extensions_mut().insert(found.user);
         Ok(())
     }
 }

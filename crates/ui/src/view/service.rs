@@ -1,9 +1,7 @@
-//! One service: its tasks, what may be done with it, its versions and its settings.
+//! One service: its tasks, what may be done with it. Its versions and its settings are panels.
 
 use maud::{Markup, html};
-use serde_json::Value;
 use swarm_api::Service;
-use swarm_docker_json::attachment::Networks;
 use swarm_docker_json::words::{ports, without_digest};
 
 use super::Sheet;
@@ -38,7 +36,6 @@ pub fn sheet(cluster: &Cluster, name: &str) -> Sheet {
     Sheet::of("of-service")
         .with("head", head)
         .with("tasks", table(cluster, "Tasks", tasks, &of_service))
-        .with("settings", settings(cluster, service))
 }
 
 fn facts(service: &Service) -> Markup {
@@ -68,21 +65,6 @@ fn actions(service: &Service) -> Markup {
             button type="button" data-ask="restart" { "Restart…" }
             @if has_former { button type="button" data-ask="rollback" { "Roll back…" } }
             button.bad type="button" data-ask="remove" { "Remove…" }
-        }
-    }
-}
-
-/// All settings, as `service inspect` shows them.
-fn settings(cluster: &Cluster, service: &Service) -> Markup {
-    let networks: Vec<_> = cluster.networks.values().cloned().collect();
-    let shown = swarm_docker_json::service::service(service, &Networks::new(&networks));
-    let spec = shown.get("Spec").unwrap_or(&Value::Null);
-    html! {
-        details #settings {
-            summary { "Settings" }
-            pre tabindex="0" aria-label="Settings" {
-                (serde_json::to_string_pretty(spec).unwrap_or_default())
-            }
         }
     }
 }

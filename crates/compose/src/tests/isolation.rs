@@ -1,0 +1,34 @@
+//! Untrusted sources cannot read the files or the environment of this machine.
+
+use super::*;
+
+#[test]
+fn an_isolated_source_cannot_refer_to_local_files() {
+    let folder = Folder::new(&[("data", "A=1\n"), ("profile", "{}"), ("Dockerfile", "FROM a")]);
+    for (service, top) in [
+        ("env_file: DIR/data", ""),
+        ("env_file: [{path: DIR/data, required: false}]", ""),
+        ("label_file: DIR/data", ""),
+        ("security_opt: ['seccomp=DIR/profile']", ""),
+        ("build: DIR", ""),
+        ("build: {context: DIR, dockerfile_inline: FROM a}", ""),
+        ("volumes: ['./data:/data']", ""),
+        ("volumes: ['~/data:/data']", ""),
+        ("secrets: [s]", "secrets: {s: {file: DIR/data}}"),
+        ("configs: [c]", "configs: {c: {file: DIR/data}}"),
+    ] {
+        let text = format!("services:\n  web:\n    image: i\n    {service}\n{top}");
+        let sources = [Source::Stdin(text.replace("DIR", &folder.path("").display().to_string()))];
+        load(&sources, &BTreeMap::new(), "shop").unwrap_or_else(|error| panic!("{text}\n{error}"));
+        let error = load_isolated(&sources, "shop").unwrap_err().to_string();
+        assert!(error.contains("local files are not available"), "{text}\n{error}");
+    }
+}
+
+#[test]
+fn an_isolated_source_has_no_variables() {
+    let text = "services: {web: {image: i, environment: [A, 'B=${A}${PATH}']}}";
+    let folder = Folder::new(&[(".env", "A=private\n"), ("c.yaml", text)]);
+    let mut stack = load_isolated(&[Source::File(folder.path("c.yaml"))], "shop").unwrap();
+    assert_eq!(stack.services.remove(0).spec.container().unwrap().env, ["A", "B="]);
+}
