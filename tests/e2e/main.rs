@@ -60,6 +60,7 @@ mod port_forward;
 mod private_images;
 mod proxy;
 mod recovery;
+mod redaction;
 mod remote;
 mod repair;
 mod resources;

@@ -3,20 +3,34 @@
 use swarm_api::time::from_nanos;
 use swarm_api::volumes_server::Volumes;
 use swarm_api::{
-    CreateVolumeRequest, CreateVolumeResponse, ListVolumesRequest, ListVolumesResponse,
-    RemoveVolumeRequest, RemoveVolumeResponse, Volume, audit, name,
+    ClientRole, CreateVolumeRequest, CreateVolumeResponse, ListVolumesRequest, ListVolumesResponse,
+    RemoveVolumeRequest, RemoveVolumeResponse, Volume, audit, name, volume_credentials,
 };
+use swarm_ca::Caller;
 use swarm_engine::{Engine, EngineError, volume};
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+
+use crate::session_state::SessionState;
 
 /// Serves [`Volumes`].
 pub struct VolumeService {
     engine: Engine,
+    /// Has the roles of the API clients.
+    session: watch::Receiver<SessionState>,
 }
 
 impl VolumeService {
-    pub fn new(engine: Engine) -> Self {
-        Self { engine }
+    pub fn new(engine: Engine, session: watch::Receiver<SessionState>) -> Self {
+        Self { engine, session }
+    }
+
+    /// Returns whether the caller is root on this host or an admin client.
+    fn is_admin(&self, caller: Option<&Caller>) -> bool {
+        let Some(Caller::Client { client_id }) = caller else { return true };
+        let session = self.session.borrow();
+        let client = session.client(|client| client.id == *client_id);
+        client.is_some_and(|client| client.role() == ClientRole::Admin)
     }
 }
 
@@ -24,10 +38,15 @@ impl VolumeService {
 impl Volumes for VolumeService {
     async fn list_volumes(
         &self,
-        _: Request<ListVolumesRequest>,
+        request: Request<ListVolumesRequest>,
     ) -> Result<Response<ListVolumesResponse>, Status> {
         let list = self.engine.volumes().list().await.map_err(status)?;
-        let volumes = list.into_iter().map(of).collect();
+        let mut volumes: Vec<Volume> = list.into_iter().map(of).collect();
+        if !self.is_admin(request.extensions().get()) {
+            for volume in &mut volumes {
+                volume_credentials::redact_options(&mut volume.options);
+            }
+        }
         Ok(Response::new(ListVolumesResponse { volumes }))
     }
 

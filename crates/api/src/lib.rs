@@ -46,6 +46,7 @@ pub mod template;
 pub mod text;
 pub mod time;
 pub mod userns;
+pub mod volume_credentials;
 
 /// Generated from `proto/`.
 #[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]

@@ -1,5 +1,5 @@
-//! What clients may do. Read-only access shows what there is, and nothing that leads to more: no join
-//! tokens, no keys, no files out of containers and images.
+//! Access levels of the Docker API. Read-only access is an allow-list of routes: a route that is not listed here is denied.
+//! [`crate::redact`] removes sensitive fields from the responses of the listed ones.
 
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use swarm_api::ClientRole;
 use crate::api::Api;
 use crate::error::Error;
 use crate::record;
+use crate::route_pattern;
 use crate::user::User;
 
 /// What clients of a socket may do.
@@ -51,26 +52,39 @@ impl ByAccess {
     }
 }
 
-/// First parts of the paths that a read-only socket answers.
-const SHOWN: &[&str] = &[
-    "_ping",
-    "configs",
-    "containers",
-    "events",
-    "images",
-    "info",
-    "networks",
-    "nodes",
-    "plugins",
-    "secrets",
-    "services",
-    "system",
-    "tasks",
-    "version",
-    "volumes",
+/// The routes that read-only clients and operators may `GET`, as patterns of [`route_pattern`].
+const READ_ONLY_ROUTES: &[&str] = &[
+    "/_ping",
+    "/configs",
+    "/configs/*",
+    "/containers/json",
+    "/containers/*/changes",
+    "/containers/*/json",
+    "/containers/*/logs",
+    "/containers/*/stats",
+    "/containers/*/top",
+    "/events",
+    "/images/json",
+    "/images/**/json",
+    "/info",
+    "/networks",
+    "/networks/*",
+    "/nodes",
+    "/nodes/*",
+    "/plugins",
+    "/secrets",
+    "/secrets/*",
+    "/services",
+    "/services/*",
+    "/services/*/logs",
+    "/system/df",
+    "/tasks",
+    "/tasks/*",
+    "/tasks/*/logs",
+    "/version",
+    "/volumes",
+    "/volumes/*",
 ];
-/// Last parts of paths below them that give more than a look: files, and a container's input.
-const DENIED: &[&str] = &["archive", "export", "get", "ws"];
 
 /// Refuses what a read-only socket does not give.
 pub async fn read_only(State(api): State<Api>, mut request: Request, next: Next) -> Response {
@@ -89,14 +103,10 @@ pub async fn read_only(State(api): State<Api>, mut request: Request, next: Next)
     Error::new(StatusCode::FORBIDDEN, text).into_response()
 }
 
-/// Whether it only shows something, and nothing that leads to more.
+/// Returns whether the request is on the read-only allow-list. `path` is not decoded: encoded literals never match.
 pub fn shows(method: &Method, path: &str) -> bool {
-    let mut parts = path.trim_start_matches('/').split('/');
-    let first = parts.next().unwrap_or_default();
-    let last = parts.next_back().unwrap_or_default();
-    let reads = matches!(*method, Method::GET | Method::HEAD);
-    // No such word needs to be encoded, and one that is could be read as another further on.
-    reads && SHOWN.contains(&first) && !DENIED.contains(&last) && !last.contains('%')
+    matches!(*method, Method::GET | Method::HEAD)
+        && READ_ONLY_ROUTES.iter().any(|route| route_pattern::capture(route, path).is_some())
 }
 
 #[cfg(test)]
@@ -121,6 +131,23 @@ mod tests {
         for path in ["/commit", "/images/create", "/images/load", "/images/prune", "/images/x/tag"]
         {
             assert!(!shows(&Method::POST, path), "{path}");
+        }
+    }
+
+    #[test]
+    fn routes_that_are_not_listed_are_denied() {
+        for path in ["/images/team/web:1/json", "/containers/web/stats", "/volumes/a%20b"] {
+            assert!(shows(&Method::GET, path), "{path}");
+        }
+        for path in [
+            "/containers/web/new-route",
+            "/containers/web/archive/json",
+            "/containers/web/%6Cogs",
+            "/images/web/history",
+            "/secrets/key/data",
+            "/system/new-route",
+        ] {
+            assert!(!shows(&Method::GET, path), "{path}");
         }
     }
 }

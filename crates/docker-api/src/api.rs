@@ -68,6 +68,10 @@ pub struct Api {
     events: Events,
     execs: Execs,
     service_texts: ServiceTexts,
+    /// The same cache for restricted callers, whose specs are redacted.
+    redacted_service_texts: ServiceTexts,
+    /// Whether this serves read-only connections.
+    is_read_only: bool,
     stopping: CancellationToken,
     /// Who asks, if the managers know. `client` speaks in his name.
     user: Option<Arc<User>>,
@@ -102,6 +106,8 @@ impl Api {
             events,
             execs,
             service_texts: ServiceTexts::default(),
+            redacted_service_texts: ServiceTexts::default(),
+            is_read_only: false,
             stopping,
             user: None,
         }
@@ -110,6 +116,16 @@ impl Api {
     /// The same for `user`, in whose name `client` speaks.
     pub fn for_user(&self, user: User, client: Client) -> Self {
         Api { client: client.reading_replica(), user: Some(Arc::new(user)), ..self.clone() }
+    }
+
+    /// The same for read-only connections. Its `client` still has full access, so routes must redact what they return.
+    pub fn read_only(&self) -> Self {
+        Api { is_read_only: true, ..self.clone() }
+    }
+
+    /// Returns whether the caller is a read-only client or an operator. See [`crate::redact`].
+    pub fn is_restricted(&self) -> bool {
+        self.is_read_only || self.user().is_some_and(|user| !user.is_admin())
     }
 
     /// Who asks, if the managers know.
@@ -174,7 +190,7 @@ impl Api {
 
     /// Services as they were shown last.
     pub fn service_texts(&self) -> &ServiceTexts {
-        &self.service_texts
+        if self.is_restricted() { &self.redacted_service_texts } else { &self.service_texts }
     }
 
     /// What the daemon says of itself.

@@ -29,6 +29,9 @@ const ANSWER_MAX: usize = 64 << 10;
 /// What stands in the place of a container's name in paths that are about no single one.
 const NO_CONTAINER: [&str; 3] = ["create", "json", "prune"];
 
+/// Marks a forwarded request of a read-only client. The forwarding node connects with its own, full access.
+pub const READ_ONLY_HEADER: &str = "x-swarm-read-only";
+
 /// Marks requests that another node has passed on. They are answered here, whatever they are about.
 #[derive(Debug, Clone, Copy)]
 pub struct PassedOn;
@@ -92,6 +95,9 @@ impl Elsewhere {
         let makes_exec =
             *request.method() == Method::POST && request.uri().path().ends_with("/exec");
         *request.uri_mut() = Uri::try_from(path).map_err(|e| Error::invalid(e.to_string()))?;
+        if is_read_only {
+            request.headers_mut().insert(READ_ONLY_HEADER, HeaderValue::from_static("1"));
+        }
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_static("node"));
         let mut answer = match self.api.client().ask_engine(Some(node), request).await {
             Ok(answer) => answer,

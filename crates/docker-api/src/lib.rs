@@ -10,6 +10,7 @@
 //! - [`changes`]: has them done whole.
 //! - [`access`]: refuses what those do not get who may only look; [`operator`]: what
 //!   operators may not do; [`user`]: who they are.
+//! - [`redact`]: removes what read-only clients and operators must not see from responses.
 //! - [`elsewhere`]: passes on what concerns the containers of other nodes.
 //! - [`record`]: audits requests that change something or enter a container; [`route_pattern`]: matches their paths.
 //! - [`routes`]: a module for each kind of object, named as in Docker's documentation of the API.
@@ -36,6 +37,7 @@ mod logs;
 mod operator;
 mod query;
 mod record;
+mod redact;
 mod registry_auth;
 mod route_pattern;
 mod routes;
@@ -49,16 +51,18 @@ mod version;
 
 use std::sync::Arc;
 
+use axum::extract::Request;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::{Extension, Router};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tower::{ServiceExt, service_fn};
 
 pub use access::Access;
 use access::ByAccess;
 pub use api::{Api, Assigned, Facts};
-use elsewhere::{Elsewhere, PassedOn};
+use elsewhere::{Elsewhere, PassedOn, READ_ONLY_HEADER};
 pub use entrance::{Entrance, Guest, Socket, TOO_MANY_CONNECTIONS};
 pub use user::{Speak, User};
 
@@ -79,7 +83,8 @@ impl Answers {
         let elsewhere = Elsewhere::new(api.clone());
         let full = answered(api.clone(), elsewhere.clone(), changes.clone());
         let look = from_fn_with_state(api.clone(), access::read_only);
-        let seen = Router::new().fallback_service(full.clone()).layer(look);
+        let restricted = answered(api.read_only(), elsewhere.clone(), changes.clone());
+        let seen = Router::new().fallback_service(restricted).layer(look);
         let [full, read_only] = [full, seen].map(|routes| version::router(routes, &product));
         let of_user = changes.clone();
         let personal = Arc::new(move |user: User| {
@@ -97,7 +102,12 @@ impl Answers {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let access = Access::Full;
-        let routes = Router::new().fallback_service(self.routes.of(access, user));
+        let read_only = self.routes.clone().of(Access::ReadOnly, user.clone());
+        let full = self.routes.of(access, user);
+        let routes = Router::new().fallback_service(service_fn(move |request: Request| {
+            let is_read_only = request.headers().contains_key(READ_ONLY_HEADER);
+            if is_read_only { read_only.clone() } else { full.clone() }.oneshot(request)
+        }));
         let (is_busy, until) = (Arc::default(), CancellationToken::new());
         let account = swarm_budget::current();
         let guest = Guest { stream: connection, access, user: None, account, is_busy, until };

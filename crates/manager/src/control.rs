@@ -69,7 +69,9 @@ macro_rules! control {
                     subject::of(message, &context.store.view()).unwrap_or_default()
                 });
                 let answer = $($verb)::+(&context, request.into_inner()).await;
-                answer.map(Response::new).map_err(Status::from)
+                let mut answer = answer.map_err(Status::from)?;
+                redact::response(&mut answer, context.client.as_ref());
+                Ok(Response::new(answer))
             })*
         }
     };

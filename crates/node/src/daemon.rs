@@ -116,7 +116,10 @@ fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
         .add_service(NodeControlServer::new(NodeService::new(membership.clone())))
         .add_service(NodeEngineServer::new(engine))
         .add_service(ImagesServer::new(images))
-        .add_service(VolumesServer::new(VolumeService::new(host.engine.clone())));
+        .add_service(VolumesServer::new(VolumeService::new(
+            host.engine.clone(),
+            host.session.subscribe(),
+        )));
     routes.routes()
 }
 

@@ -34,6 +34,8 @@ fn told(event: ContainerEvent) -> Event {
     let told = |action: &str| {
         let mut told = Event::new("container", action, &event.id, Scope::Local, at);
         told.attributes.clone_from(&event.labels);
+        // See `ContainerState::is_build`. The container may have been removed by now.
+        told.is_build = event.image.is_empty();
         told.with("image", &event.image).with("name", &event.name)
     };
     match event.action {

@@ -41,13 +41,15 @@ pub struct Event {
     pub scope: Scope,
     /// Nanoseconds since 1970.
     pub at: i64,
+    /// Whether it concerns a build container.
+    pub is_build: bool,
 }
 
 impl Event {
     /// Without attributes.
     pub fn new(kind: &'static str, action: &str, id: &str, scope: Scope, at: i64) -> Self {
         let (action, id) = (action.to_owned(), id.to_owned());
-        Self { kind, action, id, attributes: BTreeMap::new(), scope, at }
+        Self { kind, action, id, attributes: BTreeMap::new(), scope, at, is_build: false }
     }
 
     /// On this node, just now, without attributes.
@@ -59,6 +61,7 @@ impl Event {
     pub fn of_container(container: &ContainerState, action: &str) -> Self {
         let mut event = Self::here("container", action, &container.id);
         event.attributes.clone_from(container.labels());
+        event.is_build = container.is_build();
         event.with("image", &container.spec().image).with("name", &container.name)
     }
 

@@ -12,6 +12,7 @@ use super::{Event, Events};
 /// What one container uses.
 #[derive(Default)]
 struct Used {
+    is_build: bool,
     /// Ids and names.
     networks: Vec<(String, String)>,
     /// Names, paths in the container, and whether it may write there.
@@ -28,11 +29,11 @@ impl InUse {
         let Ok(container) = engine.inspect(id) else { return };
         let used = Used::of(&container, containers);
         for (network, name) in &used.networks {
-            events.tell(network_event("connect", network, name, id));
+            used.emit(events, network_event("connect", network, name, id));
         }
         for (name, target, is_writable) in &used.volumes {
             let event = volume_event("mount", name, id).with("destination", target);
-            events.tell(event.with("propagation", "").with("read/write", is_writable));
+            used.emit(events, event.with("propagation", "").with("read/write", is_writable));
         }
         self.0.insert(id.to_owned(), used);
     }
@@ -44,15 +45,19 @@ impl InUse {
         let now = engine.inspect(id).map(|container| Used::of(&container, containers));
         let used = now.unwrap_or(known);
         for (network, name) in &used.networks {
-            events.tell(network_event("disconnect", network, name, id));
+            used.emit(events, network_event("disconnect", network, name, id));
         }
         for (name, ..) in &used.volumes {
-            events.tell(volume_event("unmount", name, id));
+            used.emit(events, volume_event("unmount", name, id));
         }
     }
 }
 
 impl Used {
+    fn emit(&self, events: &Events, event: Event) {
+        events.tell(Event { is_build: self.is_build, ..event });
+    }
+
     fn of(container: &ContainerState, containers: &Containers) -> Self {
         let endpoints = Settings::of(container).endpoints.into_iter();
         let network = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
@@ -63,6 +68,7 @@ impl Used {
             _ => None,
         };
         Self {
+            is_build: container.is_build(),
             networks: network.map(|network| (network.id, network.name)).collect(),
             volumes: container.plan().mounts.iter().filter_map(volume).collect(),
         }

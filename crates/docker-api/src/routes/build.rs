@@ -169,7 +169,8 @@ pub async fn usage(api: &Api) -> Result<Value> {
         json!({
             "ID": usage.id,
             "Type": if usage.is_folder { "exec.cachemount" } else { "regular" },
-            "Description": usage.description,
+            // It has the command line and the build arguments of the step.
+            "Description": if api.is_restricted() { "" } else { usage.description.as_str() },
             "InUse": false,
             "Shared": usage.is_shared,
             "Size": usage.size,

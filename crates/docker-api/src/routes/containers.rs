@@ -35,6 +35,7 @@ use crate::error::{Error, Result};
 use crate::list;
 use crate::logs::{Form, Wanted};
 use crate::query::{Filters, Patterns, Query, TRUTH, is_true};
+use crate::redact;
 use crate::routes::events::untagged;
 use crate::version::Version;
 
@@ -108,21 +109,24 @@ pub fn routes() -> Router<Api> {
 
 /// All containers of this node, in short and with their sizes.
 pub async fn all(api: &Api) -> Vec<Value> {
-    let containers = api.engine().list();
+    let containers = api.visible_containers();
     let attached = Attached::of(api, &containers).await;
     let sizes = Sizes::of(api, &containers).await;
     let now = nanos_of(SystemTime::now());
-    let one = |c| json!(Summary::of(c, &attached, sizes.get(c), now));
+    let one = |c| json!(Summary::of(api, c, &attached, sizes.get(c), now));
     containers.iter().map(one).collect()
 }
 
 /// The container that `reference` names.
 pub fn find(api: &Api, reference: &str) -> Result<ContainerState> {
     // Docker shows names with a slash before them, and takes them so.
-    api.engine().inspect(reference.trim_start_matches('/')).map_err(|error| match error {
-        EngineError::NotFound(_) => Error::not_found(format!("No such container: {reference}")),
-        error => error.into(),
-    })
+    match api.engine().inspect(reference.trim_start_matches('/')) {
+        Ok(container) if api.can_see(&container) => Ok(container),
+        Ok(_) | Err(EngineError::NotFound(_)) => {
+            Err(Error::not_found(format!("No such container: {reference}")))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
@@ -143,7 +147,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let with_ended = query.flag("all")
         || limit.is_some()
         || ["status", "exited", "before", "since"].iter().any(|key| !filters.of(key).is_empty());
-    let mut containers = api.engine().list();
+    let mut containers = api.visible_containers();
     let times = Times::of(&api, &filters)?;
     let published = PortFilter::read("publish", filters.limited("publish")?)?;
     let exposed = PortFilter::read("expose", filters.limited("expose")?)?;
@@ -163,7 +167,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let sizes = Sizes::of(&api, measured).await;
     Ok(list::of(containers, move |container, text| {
         let size = sizes.get(&container);
-        list::write(text, &Summary::of(&container, &attached, size, now));
+        list::write(text, &Summary::of(&api, &container, &attached, size, now));
     }))
 }
 
@@ -245,7 +249,11 @@ async fn inspect(
     let one = std::slice::from_ref(&container);
     let attached = Attached::of(&api, one).await;
     let sizes = Sizes::of(&api, if query.flag("size") { one } else { &[] }).await;
-    Ok(Json(sizes.add(&container, shown::inspected(&container, image.as_ref(), &attached))))
+    let mut response = shown::inspected(&container, image.as_ref(), &attached);
+    if !api.can_see_details(&container) {
+        redact::container(&mut response);
+    }
+    Ok(Json(sizes.add(&container, response)))
 }
 
 async fn logs(
@@ -256,6 +264,7 @@ async fn logs(
 ) -> Result<Response> {
     let wanted = Wanted::read(&query)?;
     let container = find(&api, &id)?;
+    api.check_details(&container)?;
     if container.spec().log.max_size == 0 {
         let text = "configured logging driver does not support reading";
         return Err(Error::new(StatusCode::NOT_IMPLEMENTED, text));

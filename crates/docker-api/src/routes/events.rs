@@ -19,6 +19,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::query::{Filters, Query};
+use crate::redact;
 
 /// Filters that Docker has for events. Most are kinds of objects, and match their ids and names.
 const FILTERS: &[&str] = &[
@@ -61,6 +62,11 @@ async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     let past = past.into_iter().filter(move |event| since.is_some_and(|since| event.at >= since));
     // What is past is told also if `until` is.
     let all = stream::iter(past).chain(following(news).take_until(reached(until)));
+    // Redaction comes first, so that filters cannot probe the removed parts.
+    let is_restricted = api.is_restricted();
+    let all = all.filter_map(move |event| {
+        future::ready(if is_restricted { redact::event(event) } else { Some(event) })
+    });
     let shown = move |event: &Arc<Event>| {
         future::ready(until.is_none_or(|until| event.at <= until) && is_shown(event, &filters))
     };

@@ -22,8 +22,8 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::query::Query;
-use crate::registry_auth;
 use crate::routes::events::untagged;
+use crate::{redact, registry_auth};
 
 pub use list::summary;
 pub use shown::healthcheck;
@@ -59,7 +59,11 @@ async fn look(State(api): State<Api>, Path(path): Path<String>) -> Result<Respon
         "json" => {
             let image = find(&api, name).await?;
             let origin = api.engine().images().origin(&image).await?;
-            Ok(Json(shown::inspected(&image, origin)).into_response())
+            let mut response = shown::inspected(&image, origin);
+            if api.is_restricted() {
+                redact::image(&mut response);
+            }
+            Ok(Json(response).into_response())
         }
         _ => Err(Error::not_built(&format!("GET /images/{path}"))),
     }

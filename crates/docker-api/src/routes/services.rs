@@ -10,6 +10,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use futures::future::try_join;
 use serde_json::{Value, json};
+use swarm_api::volume_credentials::redact_service;
 use swarm_api::{
     CreateServiceRequest, Filters, GetServiceRequest, ListNetworksRequest, ListServicesRequest,
     LogSelector, RemoveServiceRequest, Service, ServiceCounts, ServiceSpec, UpdateServiceRequest,
@@ -90,7 +91,10 @@ async fn write_texts(
         let ids = ids.iter().map(|id| id.to_string()).collect();
         request.filters = Some(Filters { ids, ..Filters::default() });
     }
-    let services = ask!(api, list_services, request)?.services;
+    let mut services = ask!(api, list_services, request)?.services;
+    if api.is_restricted() {
+        services.iter_mut().for_each(redact_service);
+    }
     // Asked for later, so that those of all services are there.
     let networks = networks(api).await?;
     let write = |mut service: Service| {
@@ -122,7 +126,11 @@ fn omit_defaults(service: &mut Service) {
 
 async fn find(api: &Api, reference: &str) -> Result<Service> {
     let request = GetServiceRequest { service: reference.to_owned() };
-    Ok(ask!(api, get_service, request)?.service.unwrap_or_default())
+    let mut service = ask!(api, get_service, request)?.service.unwrap_or_default();
+    if api.is_restricted() {
+        redact_service(&mut service);
+    }
+    Ok(service)
 }
 
 async fn inspect(

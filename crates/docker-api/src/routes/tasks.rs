@@ -6,6 +6,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use futures::future::try_join;
 use serde_json::{Value, json};
+use swarm_api::volume_credentials::redact_task;
 use swarm_api::{GetTaskRequest, ListTasksRequest, LogSelector, Task};
 use swarm_client::ask;
 use swarm_docker_json::task::{parse_state, task as shown};
@@ -37,7 +38,10 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }
     let request = request(&filters)?;
     let tasks = async { ask!(api, list_tasks, request) };
-    let (answer, networks) = try_join(tasks, networks(&api)).await?;
+    let (mut answer, networks) = try_join(tasks, networks(&api)).await?;
+    if api.is_restricted() {
+        answer.tasks.iter_mut().for_each(redact_task);
+    }
     Ok(list::of(answer.tasks, move |task, text| list::write(text, &shown(&task, &networks))))
 }
 
@@ -60,7 +64,11 @@ fn request(filters: &Filters) -> Result<ListTasksRequest> {
 
 async fn find(api: &Api, reference: &str) -> Result<Task> {
     let request = GetTaskRequest { task: reference.to_owned() };
-    Ok(ask!(api, get_task, request)?.task.unwrap_or_default())
+    let mut task = ask!(api, get_task, request)?.task.unwrap_or_default();
+    if api.is_restricted() {
+        redact_task(&mut task);
+    }
+    Ok(task)
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {

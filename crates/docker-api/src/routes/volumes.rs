@@ -6,7 +6,9 @@ use axum::http::StatusCode;
 use axum::response::Json;
 use axum::routing::{get, post};
 use serde_json::{Value, json};
-use swarm_api::{CreateVolumeRequest, ListVolumesRequest, RemoveVolumeRequest, Volume, mount};
+use swarm_api::{
+    CreateVolumeRequest, ListVolumesRequest, RemoveVolumeRequest, Volume, mount, volume_credentials,
+};
 use swarm_docker_json::volume::{ANONYMOUS, volume as shown};
 use tonic::{Code, Status};
 
@@ -26,7 +28,14 @@ pub fn routes() -> Router<Api> {
 
 /// The volumes of this node.
 pub async fn all(api: &Api) -> Result<Vec<Volume>> {
-    Ok(api.client().volumes().list_volumes(ListVolumesRequest {}).await?.into_inner().volumes)
+    let response = api.client().volumes().list_volumes(ListVolumesRequest {}).await?;
+    let mut volumes = response.into_inner().volumes;
+    if api.is_restricted() {
+        for volume in &mut volumes {
+            volume_credentials::redact_options(&mut volume.options);
+        }
+    }
+    Ok(volumes)
 }
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {

@@ -1,7 +1,35 @@
-//! Removes what no answer may contain: secret data, registry credentials, and the keys of roots and managers.
+//! Removes what no answer may contain: secret data, registry credentials, and the keys of roots and managers. Clients
+//! that are not admins do not get volume credentials either.
+
+use std::any::Any;
 
 use swarm_api::object::Stored;
-use swarm_api::{ApiClient, ClientRole, Cluster, Object, Secret, Service};
+use swarm_api::volume_credentials::{redact_service, redact_task};
+use swarm_api::*;
+
+fn is_restricted(client: Option<&ApiClient>) -> bool {
+    client.is_some_and(|client| client.role() != ClientRole::Admin)
+}
+
+/// Redacts the volume credentials in a response of the control API, unless the caller is an admin.
+pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
+    if !is_restricted(client) {
+        return;
+    }
+    macro_rules! redact {
+        ($redact:ident: $($response:ident.$field:ident),*) => {
+            $(if let Some(response) = response.downcast_mut::<$response>() {
+                response.$field.iter_mut().for_each($redact);
+            })*
+        };
+    }
+    redact!(redact_service: CreateServiceResponse.service, GetServiceResponse.service);
+    redact!(redact_service: UpdateServiceResponse.service, ExplainPlacementResponse.service);
+    redact!(redact_service: ListServicesResponse.services, ChangeServicesResponse.services);
+    redact!(redact_task: ListTasksResponse.tasks, ExplainPlacementResponse.tasks);
+    redact!(redact_task: GetTaskResponse.task);
+    redact!(redact_task: ConnectTaskResponse.task, DisconnectTaskResponse.task);
+}
 
 /// Removes the data.
 pub fn secret(mut secret: Secret) -> Secret {
@@ -21,7 +49,7 @@ pub fn service(service: Service) -> Service {
 pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     if let Some(root) = &mut cluster.root_ca {
         root.key_pem.clear();
-        if client.is_some_and(|client| client.role() != ClientRole::Admin) {
+        if is_restricted(client) {
             root.join_tokens = None;
         }
         if let Some(rotation) = &mut root.rotation {
@@ -41,7 +69,16 @@ pub fn any(object: &Object, client: Option<&ApiClient>) -> Object {
         return secret(inner.clone()).into_object();
     }
     if let Some(inner) = Service::from_object(object) {
-        return service(inner.clone()).into_object();
+        let mut service = service(inner.clone());
+        if is_restricted(client) {
+            redact_service(&mut service);
+        }
+        return service.into_object();
+    }
+    if let Some(inner) = Task::from_object(object).filter(|_| is_restricted(client)) {
+        let mut task = inner.clone();
+        redact_task(&mut task);
+        return task.into_object();
     }
     if let Some(inner) = Cluster::from_object(object) {
         return cluster(inner.clone(), client).into_object();

@@ -8,6 +8,7 @@ use crate::error::ApiError;
 
 mod api_clients;
 mod attachments;
+mod credentials;
 mod guests;
 mod image_access;
 mod levels;

@@ -186,7 +186,9 @@ pub async fn write(
 
 /// `GET /containers/{id}/changes`
 pub async fn changes(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
-    let changes = api.engine().changes(&find(&api, &id)?.id).await?;
+    let container = find(&api, &id)?;
+    api.check_details(&container)?;
+    let changes = api.engine().changes(&container.id).await?;
     let shown = changes
         .iter()
         .map(|change| json!({"Path": change.path.to_string_lossy(), "Kind": change.kind as u8}));

@@ -17,6 +17,7 @@ use super::attached::Attached;
 use super::endpoint::Networks;
 use super::host_config::{host_config, network_mode, or_null};
 use super::size::Size;
+use crate::api::Api;
 use crate::routes::images;
 
 /// An element of the list of containers. It is written without a [`Value`] between: lists are long, and dashboards ask for them
@@ -54,6 +55,7 @@ struct Attachments {
 impl<'c> Summary<'c> {
     /// What is to be said of `container` at `now`, with its size if that was measured.
     pub fn of(
+        api: &Api,
         container: &'c ContainerState,
         attached: &Attached,
         size: Option<&Size>,
@@ -64,7 +66,11 @@ impl<'c> Summary<'c> {
             names: [format!("/{}", container.name)],
             image: &container.spec().image,
             image_id: &container.image_id,
-            command: command(&container.plan().args),
+            command: command(if api.can_see_details(container) {
+                &container.plan().args
+            } else {
+                &[]
+            }),
             created: container.created_at / 1_000_000_000,
             ports: attached.port_list(container),
             // Docker leaves out a size of 0.

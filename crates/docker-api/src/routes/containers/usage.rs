@@ -196,6 +196,7 @@ pub async fn top(
     query: Query,
 ) -> Result<Json<Value>> {
     let container = find(&api, &id)?;
+    api.check_details(&container)?;
     if container.phase != Phase::Running {
         let text = format!("container {} is not running", container.id);
         return Err(Error::new(axum::http::StatusCode::CONFLICT, text));
@@ -205,6 +206,11 @@ pub async fn top(
         "" => "-ef",
         args => args,
     };
+    // Rows are selected by the column titled PID, so renaming another column would reveal processes outside the container.
+    if api.is_restricted() && args.contains('=') {
+        let text = "only admins can rename columns in ps_args";
+        return Err(Error::new(axum::http::StatusCode::FORBIDDEN, text));
+    }
     let failed = |why: &str| {
         let text = format!("ps {args} failed: {why}");
         Error::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, text)

@@ -63,7 +63,7 @@ pub fn members(api: &Api, network: &Network) -> Map<String, Value> {
     let (subnets, six) = (network.subnets(), network.six());
     let mut shown = Map::new();
     for (container, endpoint) in api.containers().members(&network.id) {
-        let Some(address) = endpoint.address else { continue };
+        let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
         let subnet = subnets.iter().find(|subnet| subnet.contains(&address));
         let prefix = subnet.map_or(32, |subnet| subnet.prefix_len());
         let six = six.map(|subnet| {

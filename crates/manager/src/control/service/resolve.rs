@@ -2,7 +2,10 @@
 //! exists then.
 
 use swarm_api::object::Stored;
-use swarm_api::{Config, Driver, Network, PortConfig, Secret, ServiceSpec, name};
+use swarm_api::{
+    Config, Driver, Network, PortConfig, Secret, Service, ServiceSpec, limits, name,
+    volume_credentials,
+};
 use swarm_raft_store::{ResolveError, View};
 
 use crate::control::network;
@@ -11,19 +14,38 @@ use crate::error::ApiError;
 /// The spec with ids in place of names. Predefined node-local networks keep their names.
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     networks(view, &mut spec)?;
+    restore_credentials(view, &mut spec)?;
+    let mut file_bytes = 0;
     if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
         for secret in &mut container.secrets {
             let found = by_id_or_name::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
+            file_bytes += found.spec.as_ref().map_or(0, |spec| spec.data.len());
             secret.secret_id = found.id.clone();
             found.name().clone_into(&mut secret.secret_name);
         }
         for config in &mut container.configs {
             let found = by_id_or_name::<Config>(view, &config.config_id, &config.config_name)?;
+            file_bytes += found.spec.as_ref().map_or(0, |spec| spec.data.len());
             config.config_id = found.id.clone();
             found.name().clone_into(&mut config.config_name);
         }
     }
+    if file_bytes > limits::TASK_FILE_BYTES {
+        return Err(ApiError::Invalid(format!(
+            "service {}: its secrets and configs total {file_bytes} bytes; the limit is {}",
+            spec.name(),
+            limits::TASK_FILE_BYTES
+        )));
+    }
     Ok(spec)
+}
+
+/// Restores volume credentials that were redacted when the caller read the spec. Services cannot be renamed, so the name
+/// identifies the stored one.
+fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
+    let stored = view.by_name::<Service>(spec.name()).and_then(|found| found.spec.as_ref());
+    volume_credentials::restore(spec, stored)
+        .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))
 }
 
 /// The secret or config that is named: by id where one is given, else by name.

@@ -1,0 +1,134 @@
+//! Redacts credentials in volume options (`o=username=…,password=…`) for callers that are not admins.
+//!
+//! File systems differ in how they name and escape credentials. A value is therefore shown only if all of it is known to be
+//! harmless; otherwise the whole value is replaced by [`REDACTED`]. [`restore`] reverses this when a spec is written back.
+
+use std::collections::BTreeMap;
+
+use crate::generated::{Mount, Service, ServiceSpec, Task};
+
+/// Replaces an option value that may contain credentials.
+pub const REDACTED: &str = "<redacted>";
+
+/// Mount options that never carry a credential.
+const PUBLIC_OPTIONS: &str = "\
+    _netdev addr async atime bind defaults dev dir_mode dirsync exec file_mode gid hard intr ip \
+    mode nfsvers noatime nodev nodiratime noexec nolock nosuid nr_inodes port proto rbind relatime \
+    retrans ro rsize rw size soft strictatime suid sync tcp timeo udp uid vers wsize";
+
+/// A spec contains [`REDACTED`], and the stored service has no matching mount.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the volume options of the mount at {target} contain {REDACTED}: leave the mount unchanged, or \
+     specify its options in full"
+)]
+pub struct RedactedMountError {
+    /// The target of the mount.
+    pub target: String,
+}
+
+/// Returns whether the value of a volume option is known to contain no credential.
+fn is_public(key: &str, value: &str) -> bool {
+    let is_public_option = |option: &str| {
+        let (name, value) = option.trim().split_once('=').unwrap_or((option.trim(), ""));
+        let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || ".:-%[]".contains(c));
+        name.is_empty() && value.is_empty()
+            || is_plain && PUBLIC_OPTIONS.split(' ').any(|known| known == name)
+    };
+    match key {
+        "type" => true,
+        // As in `//user:password@server/share`.
+        "device" => !value.contains(['@', '?', '=']),
+        "o" => value.split(',').all(is_public_option),
+        _ => false,
+    }
+}
+
+/// Redacts the options of a volume.
+pub fn redact_options(options: &mut BTreeMap<String, String>) {
+    for (key, value) in options {
+        if !is_public(key, value) {
+            REDACTED.clone_into(value);
+        }
+    }
+}
+
+/// Redacts the current, previous and historical specs of a service.
+pub fn redact_service(service: &mut Service) {
+    let history = service.history.iter_mut().map(|revision| &mut revision.spec);
+    let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
+    for mount in specs.flatten().flat_map(mounts_mut) {
+        redact_options(&mut mount.volume_driver_opts);
+    }
+}
+
+/// Redacts the spec of a task.
+pub fn redact_task(task: &mut Task) {
+    let mut options = task.container().into_iter().flat_map(|container| &container.mounts);
+    // Tasks share their spec, and mutable access copies it.
+    if options.all(|mount| mount.volume_driver_opts.is_empty()) {
+        return;
+    }
+    let container = task.spec.as_mut().and_then(|spec| spec.container.as_mut());
+    for mount in container.into_iter().flat_map(|container| &mut container.mounts) {
+        redact_options(&mut mount.volume_driver_opts);
+    }
+}
+
+/// Replaces redacted options in `spec` with the values in `stored`, the current spec of the same service.
+///
+/// The mount must be otherwise unchanged, so that a caller cannot send stored credentials to another server.
+pub fn restore(
+    spec: &mut ServiceSpec,
+    stored: Option<&ServiceSpec>,
+) -> Result<(), RedactedMountError> {
+    let stored = stored.and_then(ServiceSpec::container).map_or(&[][..], |c| &c.mounts);
+    for mount in mounts_mut(spec) {
+        if !mount.volume_driver_opts.values().any(|value| value.contains(REDACTED)) {
+            continue;
+        }
+        let is_original = |original: &&Mount| {
+            let mut redacted = original.volume_driver_opts.clone();
+            redact_options(&mut redacted);
+            original.source == mount.source && redacted == mount.volume_driver_opts
+        };
+        let original = stored.iter().find(|other| other.target == mount.target).filter(is_original);
+        let original =
+            original.ok_or_else(|| RedactedMountError { target: mount.target.clone() })?;
+        mount.volume_driver_opts.clone_from(&original.volume_driver_opts);
+    }
+    Ok(())
+}
+
+fn mounts_mut(spec: &mut ServiceSpec) -> impl Iterator<Item = &mut Mount> {
+    let container = spec.task.as_mut().and_then(|task| task.container.as_mut());
+    container.into_iter().flat_map(|container| &mut container.mounts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_values_that_are_known_to_be_harmless_are_shown() {
+        for (key, value, is_shown) in [
+            ("o", "addr=10.0.0.9,rw, nfsvers=4.1", true),
+            ("o", "size=1m,uid=1000", true),
+            ("o", "", true),
+            ("o", "username=u,password=p", false),
+            ("o", "pass=a,,rw", false),
+            ("o", "user=u%p", false),
+            ("o", "name=admin,secret=AQD", false),
+            ("o", "addr=10.0.0.9 password=p", false),
+            ("o", "{{.Service.Labels.o}}", false),
+            ("device", "//server/share", true),
+            ("device", "//u:p@server/share", false),
+            ("type", "cifs", true),
+            ("token", "t", false),
+        ] {
+            let mut options = [(key.to_owned(), value.to_owned())].into();
+            redact_options(&mut options);
+            assert_eq!(options[key], if is_shown { value } else { REDACTED }, "{key}={value}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! What restricted callers (read-only clients and operators) see of a node's containers, images and events.
+//!
+//! Build containers are hidden. Standalone containers belong to admins: their names, labels, networks, state and statistics are
+//! visible, because proxies and monitoring need them, but not their environment, command line, logs or files. Containers of
+//! tasks show what their service spec shows anyway. For volume options see [`swarm_api::volume_credentials`].
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+use swarm_engine::{ContainerState, Owner};
+
+use crate::api::Api;
+use crate::error::{Error, Result};
+use crate::events::Event;
+
+impl Api {
+    /// Returns whether the caller may know that the container exists.
+    pub fn can_see(&self, container: &ContainerState) -> bool {
+        !(self.is_restricted() && container.is_build())
+    }
+
+    /// Returns whether the caller may read the container's environment, command line, logs and file names.
+    pub fn can_see_details(&self, container: &ContainerState) -> bool {
+        !self.is_restricted() || container.owner() == Owner::Task
+    }
+
+    /// Denies the request unless [`Api::can_see_details`].
+    pub fn check_details(&self, container: &ContainerState) -> Result<()> {
+        if self.can_see_details(container) {
+            return Ok(());
+        }
+        let name = &container.name;
+        let message = format!(
+            "only admins can read the logs, processes and files of standalone container {name}"
+        );
+        Err(Error::new(StatusCode::FORBIDDEN, message))
+    }
+
+    /// Lists the containers of this node that the caller may see.
+    pub fn visible_containers(&self) -> Vec<ContainerState> {
+        let mut containers = self.engine().list();
+        containers.retain(|container| self.can_see(container));
+        containers
+    }
+}
+
+/// Redacts the inspect response of a standalone container.
+pub fn container(inspect: &mut Value) {
+    config(inspect);
+    for (pointer, empty) in [
+        ("/Path", json!("")),
+        ("/Args", json!([])),
+        // Both can quote the command or its output.
+        ("/State/Error", json!("")),
+        ("/State/Health/Log", json!([])),
+        // Both are stored as the client sent them, so credentials can be under any spelling of a key. The top-level `Mounts`
+        // has no options, and remains.
+        ("/HostConfig/Mounts", json!([])),
+        ("/HostConfig/LogConfig/Config", json!({})),
+    ] {
+        replace(inspect, pointer, empty);
+    }
+}
+
+/// Redacts the inspect response of an image, which may have been committed from a standalone container.
+pub fn image(inspect: &mut Value) {
+    config(inspect);
+    replace(inspect, "/ContainerConfig", json!({}));
+}
+
+fn config(inspect: &mut Value) {
+    replace(inspect, "/Config/Env", json!([]));
+    for key in ["Cmd", "Entrypoint", "OnBuild", "Healthcheck/Test"] {
+        replace(inspect, &format!("/Config/{key}"), Value::Null);
+    }
+}
+
+fn replace(document: &mut Value, pointer: &str, with: Value) {
+    if let Some(value) = document.pointer_mut(pointer) {
+        *value = with;
+    }
+}
+
+/// Drops the events of build containers, and removes the command line from `exec` events.
+pub fn event(event: Arc<Event>) -> Option<Arc<Event>> {
+    if event.is_build {
+        return None;
+    }
+    Some(match event.action.split_once(": ") {
+        Some((action @ ("exec_create" | "exec_start"), _)) => {
+            Arc::new(Event { action: action.to_owned(), ..Event::clone(&event) })
+        }
+        _ => event,
+    })
+}

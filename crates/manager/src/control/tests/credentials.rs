@@ -1,0 +1,92 @@
+//! Volume credentials in specs, and the total size of a task's files.
+
+use swarm_api::object::Stored;
+
+use super::services::{make, spec, update_of};
+use super::*;
+use crate::control::redact;
+
+const PASSWORD: &str = "username=u,password=hunter2";
+
+fn container_of(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+    spec.task.as_mut().unwrap().container.as_mut().unwrap()
+}
+
+fn with_share(name: &str) -> ServiceSpec {
+    let options = [("type", "cifs"), ("device", "//server/share"), ("o", PASSWORD)];
+    let mut spec = spec(name);
+    container_of(&mut spec).mounts.push(Mount {
+        r#type: mount::Type::Volume.into(),
+        source: "share".into(),
+        target: "/share".into(),
+        volume_driver_opts: options.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+        ..Mount::default()
+    });
+    spec
+}
+
+fn client(role: ClientRole) -> ApiClient {
+    ApiClient { role: role.into(), ..ApiClient::default() }
+}
+
+#[tokio::test]
+async fn only_admins_read_volume_credentials_in_responses_and_watch_events() {
+    let context = context().await;
+    let created = make(&context, with_share("web")).await.unwrap();
+    let mut changed = with_share("web");
+    container_of(&mut changed).image = "nginx:2".into();
+    let service = service::update(&context, update_of(&created, changed)).await.unwrap().service;
+    let task = Task { spec: with_share("web").task.map(Into::into), ..Task::default() };
+    for role in [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin] {
+        let (service, tasks) = (service.clone(), vec![task.clone()]);
+        let objects = [service.clone().unwrap().into_object(), task.clone().into_object()];
+        let events = objects.map(|object| redact::any(&object, Some(&client(role))));
+        let mut response = ExplainPlacementResponse { service, tasks, ..Default::default() };
+        redact::response(&mut response, Some(&client(role)));
+        for shown in [format!("{response:?}"), format!("{events:?}")] {
+            assert_eq!(shown.contains("hunter2"), role == ClientRole::Admin, "{shown}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_redacted_spec_keeps_the_stored_credentials_only_for_the_same_mount() {
+    let context = context().await;
+    let mut service = make(&context, with_share("web")).await.unwrap();
+    volume_credentials::redact_service(&mut service);
+    let redacted = service.spec.clone().unwrap();
+
+    let mut redirected = redacted.clone();
+    let options = &mut container_of(&mut redirected).mounts[0].volume_driver_opts;
+    options.insert("device".into(), "//attacker/share".into());
+    let error = service::update(&context, update_of(&service, redirected)).await.unwrap_err();
+    assert!(error.to_string().contains("contain <redacted>"), "{error}");
+    let copy = ServiceSpec { annotations: annotations("copy"), ..redacted.clone() };
+    let error = make(&context, copy).await.unwrap_err();
+    assert!(error.to_string().contains("contain <redacted>"), "{error}");
+
+    let updated = service::update(&context, update_of(&service, redacted)).await.unwrap();
+    let mut stored = updated.service.unwrap().spec.unwrap();
+    assert_eq!(container_of(&mut stored).mounts[0].volume_driver_opts["o"], PASSWORD);
+}
+
+#[tokio::test]
+async fn many_references_to_one_large_config_are_rejected() {
+    let context = context().await;
+    let data = vec![b'x'; 1_000_000];
+    let large = ConfigSpec { annotations: annotations("large"), data, ..ConfigSpec::default() };
+    config::create(&context, CreateConfigRequest { spec: Some(large) }).await.unwrap();
+    let with_references = |name: &str, count: usize| {
+        let reference = |index| ConfigReference {
+            config_name: "large".into(),
+            file: Some(FileTarget { name: format!("/c{index}"), ..FileTarget::default() }),
+            ..ConfigReference::default()
+        };
+        let mut spec = spec(name);
+        container_of(&mut spec).configs = (0..count).map(reference).collect();
+        spec
+    };
+    make(&context, with_references("few", 16)).await.unwrap();
+    let error = make(&context, with_references("many", 1000)).await.unwrap_err().to_string();
+    assert!(error.contains("secrets and configs total 1000000000 bytes"), "{error}");
+}

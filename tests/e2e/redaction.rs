@@ -1,0 +1,190 @@
+//! What viewers, operators and the read-only socket must not see: build secrets, volume credentials, and the environment,
+//! command line and logs of standalone containers.
+
+use std::process::{Command, Stdio};
+
+use support::docker::Docker;
+use support::{Cluster, Outcome, binary, eventually};
+use tempfile::TempDir;
+
+const MARKER: &str = "hunter2marker";
+
+/// A manager with a read-only socket and a port for clients.
+struct Fixture {
+    cluster: Cluster,
+    admin: Docker,
+    read_only: Docker,
+    home: TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let home = TempDir::new().expect("a directory");
+        let socket = home.path().join("read-only.sock");
+        let flags = format!(
+            "--docker-api-tcp 0.0.0.0:2376 --docker-api-socket {},read-only",
+            socket.display()
+        );
+        let cluster = Cluster::with_flags(1, 0, &flags);
+        let admin = Docker::at(&cluster.docker_socket("m1"));
+        Self { cluster, admin, read_only: Docker::at(&socket), home }
+    }
+
+    /// Runs a shell command as root on the manager.
+    fn shell(&self, line: &str) -> Outcome {
+        Outcome::of(self.cluster.shell_command("m1", line).current_dir(self.home.path()))
+    }
+
+    /// Runs `swarmctl` as a remote client.
+    fn ctl(&self, context: &str, line: &str) -> Outcome {
+        let mut command = Command::new(binary("swarmctl"));
+        command.args(line.split(' ')).current_dir(self.home.path());
+        command.env("SWARM_CONFIG", self.home.path().join("config")).env("SWARM_CONTEXT", context);
+        Outcome::of(&mut command)
+    }
+
+    fn create_client(&self, name: &str, flags: &str) {
+        self.shell(&format!("swarmctl client create {flags} {name}")).ok();
+        self.ctl("default", &format!("context import {name} {name}.dockercontext")).ok();
+        eventually("the client is served", || {
+            let outcome = self.ctl(name, "volume ls");
+            if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+        });
+    }
+}
+
+/// Returns the path of all events so far.
+fn past_events() -> String {
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");
+    format!("/events?since=1&until={}.{:09}", now.as_secs(), now.subsec_nanos())
+}
+
+#[test]
+fn a_secret_build_variable_is_in_no_response_and_no_file() {
+    let fixture = Fixture::new();
+    let dockerfile = "FROM busybox\nRUN --mount=type=secret,id=k,env=TOKEN \
+        test ${#TOKEN} = 13 && touch /ready && until [ -e /done ]; do sleep 0.1; done\n";
+    std::fs::create_dir(fixture.home.path().join("app")).unwrap();
+    std::fs::write(fixture.home.path().join("app/Dockerfile"), dockerfile).unwrap();
+    std::fs::write(fixture.home.path().join("key"), MARKER).unwrap();
+    let mut build = fixture.cluster.shell_command("m1", "swarmctl build --secret id=k,src=key app");
+    let mut build = build.current_dir(fixture.home.path()).stdout(Stdio::null()).spawn().unwrap();
+    let id = eventually("the step has its variable", || {
+        let containers = fixture.admin.get("/containers/json")?.body;
+        let id = containers[0]["Id"].as_str().ok_or("no container yet")?.to_owned();
+        let outcome = fixture.shell(&format!("swarmctl exec {id} test -e /ready"));
+        if outcome.code == Some(0) { Ok(id) } else { Err(format!("{outcome:?}")) }
+    });
+
+    let inspect = format!("/containers/{id}/json");
+    assert!(!fixture.admin.text(&inspect).unwrap().contains(MARKER));
+    let directories =
+        [fixture.cluster.state_dir("m1"), fixture.cluster.docker_socket("m1").with_file_name("")];
+    let found =
+        Outcome::of(Command::new("grep").args(["-rls", "-Dskip", MARKER]).args(directories));
+    assert_eq!(found.stdout.trim(), "");
+    assert_eq!(fixture.read_only.get(&inspect).unwrap().status, 404);
+    for path in ["/containers/json?all=1", "/system/df", "/networks/bridge", &past_events()] {
+        assert!(fixture.admin.text(path).unwrap().contains(&id), "{path}");
+        assert!(!fixture.read_only.text(path).unwrap().contains(&id), "{path}");
+    }
+    // The container may be removed before the command has reported its exit code.
+    fixture.shell(&format!("swarmctl exec {id} touch /done"));
+    assert!(build.wait().unwrap().success());
+}
+
+#[test]
+fn standalone_containers_show_no_environment_command_or_logs_to_restricted_clients() {
+    let fixture = Fixture::new();
+    fixture.create_client("ops", "--role operator --stack shop");
+    let mount = format!(
+        "type=volume,src=v,dst=/v,volume-opt=type=tmpfs,volume-opt=device=u:{MARKER}@server"
+    );
+    let run = format!(
+        "swarmctl run -d --name db --label tier=data -e A={MARKER} --mount {mount} \
+         --health-cmd 'echo {MARKER}' busybox sh -c 'echo {MARKER}; sleep 1000; true'"
+    );
+    fixture.shell(&run).ok();
+    fixture.shell(&format!("swarmctl exec db echo {MARKER} && swarmctl commit db saved")).ok();
+    for (path, status) in [
+        ("/containers/json", 200),
+        ("/containers/db/json", 200),
+        ("/containers/db/logs?stdout=1", 403),
+        ("/containers/db/top", 403),
+        ("/images/saved/json", 200),
+        ("/system/df", 200),
+        ("/volumes/v", 200),
+        (&past_events(), 200),
+    ] {
+        assert!(fixture.admin.text(path).unwrap().contains(MARKER), "{path}");
+        let response = fixture.read_only.text(path).unwrap();
+        assert!(!response.contains(MARKER), "{path}: {response}");
+        assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{path}: {response}");
+    }
+    let inspect = fixture.read_only.get("/containers/db/json").unwrap().body;
+    assert_eq!(inspect["Config"]["Labels"]["tier"], "data");
+    assert_eq!(inspect["State"]["Running"], true);
+    assert!(inspect["NetworkSettings"]["Networks"]["bridge"]["IPAddress"].is_string());
+    assert_eq!(fixture.read_only.get("/containers/db/stats?stream=0").unwrap().status, 200);
+    assert!(!fixture.ctl("ops", "container inspect db").ok().contains(MARKER));
+    assert!(fixture.ctl("ops", "logs db").refused().contains("only admins"));
+}
+
+#[test]
+fn volume_credentials_are_for_admins_and_survive_an_operator_s_update() {
+    let fixture = Fixture::new();
+    fixture.create_client("viewer", "--role viewer");
+    fixture.create_client("ops", "--role operator --stack shop");
+    fixture.create_client("admin", "--role admin");
+    let options = ["type=tmpfs", "device=tmpfs", &format!("o=password={MARKER}")];
+    let create = format!(
+        "swarmctl volume create --opt {} shop_v && swarmctl service create -d --name shop_web \
+         --label com.docker.stack.namespace=shop \
+         --mount type=volume,src=shop_v,dst=/v,volume-opt={} busybox sleep 1000",
+        options.join(" --opt "),
+        options.join(",volume-opt=")
+    );
+    fixture.shell(&create).ok();
+    fixture.ctl("ops", "service scale -d shop_web=2").ok();
+    // The kernel rejects the option, so the tasks have an error message.
+    fixture.cluster.wait_error("m1", "shop_web", "tmpfs");
+    let task = fixture.admin.get("/tasks").unwrap().body[0]["ID"].as_str().unwrap().to_owned();
+
+    let task_path = format!("/tasks/{task}");
+    for path in ["/services", "/services/shop_web", "/tasks", &task_path, "/volumes", "/system/df"]
+    {
+        // Twice, because service lists are cached.
+        for _ in 0..2 {
+            let response = fixture.read_only.text(path).unwrap();
+            assert!(response.contains("redacted") && !response.contains(MARKER), "{response}");
+            assert!(fixture.admin.text(path).unwrap().contains(MARKER), "{path}");
+        }
+    }
+    for line in ["service inspect shop_web", "volume inspect shop_v", &format!("inspect {task}")] {
+        for client in ["viewer", "ops", "admin"] {
+            let output = fixture.ctl(client, line).ok();
+            assert_eq!(output.contains(MARKER), client == "admin", "{client}: {output}");
+        }
+    }
+    let stored = fixture.admin.get("/services/shop_web").unwrap().body;
+    assert!(stored["Spec"].to_string().contains(MARKER), "{stored}");
+}
+
+#[test]
+fn a_read_only_request_stays_restricted_on_another_node() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let mount = "--mount type=bind,source=/var/run/docker.sock,target=/docker.sock";
+    cluster.sleepers(
+        "proxy",
+        &format!("--constraint node.role==manager --docker-socket read-only {mount}"),
+    );
+    cluster.sleepers("web", "--constraint node.role==worker");
+    cluster.wait_running("m1", "proxy", 1);
+    cluster.wait_running("m1", "web", 1);
+    let socket = format!("/proc/{}/root/docker.sock", cluster.container("proxy", "m1").pid);
+    let read_only = Docker::at(socket.as_ref());
+    let task = read_only.get(r#"/tasks?filters={"service":["web"]}"#).unwrap().body;
+    let id = task[0]["Status"]["ContainerStatus"]["ContainerID"].as_str().unwrap();
+    let top = |args: &str| read_only.get(&format!("/containers/{id}/top?ps_args={args}")).unwrap();
+    assert_eq!((top("-ef").status, top("-eo ppid=PID").status), (200, 403));
+}
