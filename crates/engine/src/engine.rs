@@ -20,6 +20,7 @@ mod program;
 mod propagation;
 mod resolv_conf;
 mod resolve;
+mod secrets;
 mod session;
 mod spool;
 mod unfinished;

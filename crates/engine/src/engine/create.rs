@@ -18,8 +18,7 @@ use super::{Engine, Entry, blocking};
 use super::{cover, resolv_conf, resolve};
 use crate::image::{ImageConfig, ImageError};
 use crate::plan::{
-    CALLED_OFF, Devices, FileHeader, Filter, NO_USERS, Plan, PlanMount, Report, StandardStreams,
-    file,
+    CALLED_OFF, Devices, Filter, NO_USERS, Plan, PlanMount, Report, StandardStreams, file,
 };
 use crate::profile;
 use crate::removal;
@@ -389,7 +388,7 @@ impl Engine {
             .map_err(io)?;
         if let Some(mut input) = child.stdin.take() {
             // This fails if the shim has ended early. Its report has the reason.
-            let sent = send_secrets(&mut input, &secret_env, &files).await;
+            let sent = super::secrets::send_secrets(&mut input, &secret_env, &files).await;
             let last = if surrounded.await { &b""[..] } else { CALLED_OFF };
             if sent.is_ok() {
                 let _ = input.write_all(last).await;
@@ -438,30 +437,6 @@ fn volume_mount(
         volume: Some(name),
         flags: content.flags,
     }
-}
-
-/// Writes the secret variables as one line of JSON, then each file after its header.
-async fn send_secrets(
-    input: &mut tokio::process::ChildStdin,
-    env: &SecretEnv,
-    files: &[SecretFile],
-) -> std::io::Result<()> {
-    input.write_all(&zeroize::Zeroizing::new(serde_json::to_vec(&*env.0)?)).await?;
-    input.write_all(b"\n").await?;
-    for file in files {
-        let header = FileHeader {
-            target: file.target.clone(),
-            uid: file.uid,
-            gid: file.gid,
-            mode: file.mode,
-            len: file.data.len(),
-        };
-        let mut line = serde_json::to_vec(&header)?;
-        line.push(b'\n');
-        input.write_all(&line).await?;
-        input.write_all(&file.data).await?;
-    }
-    input.flush().await
 }
 
 /// Writes the files of the container's folder that the shim and the container need.
