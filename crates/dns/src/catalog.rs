@@ -5,11 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use crate::zone::Zone;
-
-/// Takes the place of a stack name for names that every container can resolve, but only if none of
-/// its networks has the name otherwise. It is not a valid stack name.
-pub const FALLBACK_STACK: &str = "*";
+use crate::zone::{FALLBACK_STACK, Zone};
 
 type Table = HashMap<String, Entry>;
 

@@ -41,4 +41,4 @@ pub use catalog::Catalog;
 pub use lookup::{Answer, SrvTarget, lookup};
 pub use resolver::{Scope, ServeError, serve};
 pub use stub::resolve;
-pub use zone::{Change, Claim, Server, Zone, normalised};
+pub use zone::{Change, Claim, FALLBACK_STACK, Server, Zone, normalised};

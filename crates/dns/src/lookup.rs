@@ -141,8 +141,7 @@ fn arpa_address(name: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::FALLBACK_STACK;
-    use crate::zone::{Change, Claim};
+    use crate::zone::{Change, Claim, FALLBACK_STACK};
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()

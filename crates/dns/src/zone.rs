@@ -7,7 +7,9 @@ use imbl::HashMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::FALLBACK_STACK;
+/// Takes the place of a stack name for names that every container can resolve, but only if none of
+/// its networks has the name otherwise. It is not a valid stack name.
+pub const FALLBACK_STACK: &str = "*";
 
 /// The names of one network with their addresses, the names of addresses for PTR queries, and the ports of services for SRV
 /// queries. Clones are cheap: they share their contents.

@@ -26,7 +26,6 @@ use tonic::Code;
 use self::rules::{Effect, Object};
 use crate::api::Api;
 use crate::query::Query;
-use crate::routes::images::named;
 use crate::user::User;
 
 /// Lets a handler amend the audit event of its request. As an extractor it never fails.
@@ -198,7 +197,11 @@ fn object_name(api: &Api, object: Object, name: &str, query: &Query) -> String {
         Object::NewImage => {
             let repository = [query.text("fromImage"), query.text("repo")].concat();
             let source = [name, query.text("container")].concat();
-            let image = format!("image {}", named(&repository, query.text("tag")));
+            let image = match query.text("tag") {
+                "" => format!("image {repository}"),
+                digest if digest.contains(':') => format!("image {repository}@{digest}"),
+                tag => format!("image {repository}:{tag}"),
+            };
             if source.is_empty() { image } else { format!("{} from {source}", image.trim_end()) }
         }
     }

@@ -9,7 +9,7 @@ mod containers;
 mod distribution;
 mod events;
 mod exec;
-pub mod images;
+mod images;
 mod networks;
 mod nodes;
 mod secrets;

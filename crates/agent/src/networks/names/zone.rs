@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_api::{Backend, Driver, EndpointAssignment, NetworkAssignment, PortConfig, port};
-use swarm_dns::catalog::FALLBACK_STACK;
+use swarm_dns::FALLBACK_STACK;
 use swarm_dns::{Change, Claim, Server, Zone, normalised};
 use swarm_overlay_net::Ipv6Subnet;
 
