@@ -144,7 +144,8 @@ fn add_flags(mount_root: &impl AsFd, flags: u64) -> io::Result<()> {
     change(mount_root, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::from_bits_truncate(flags))
 }
 
-fn change(mount_root: &impl AsFd, flags: MsFlags) -> io::Result<()> {
+/// Changes the flags or the propagation type of an attached mount.
+pub fn change(mount_root: &impl AsFd, flags: MsFlags) -> io::Result<()> {
     Ok(mount(None::<&str>, &descriptor_path(mount_root), None::<&str>, flags, None::<&str>)?)
 }
 

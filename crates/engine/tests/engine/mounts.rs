@@ -93,6 +93,15 @@ async fn a_command_cannot_be_a_host_program_reached_through_a_leaked_descriptor(
     node.clear().await;
 }
 
+#[tokio::test]
+async fn a_bind_mount_of_the_run_directory_contains_no_copy_of_proc() {
+    let Some(node) = node().await else { return };
+    let mounts = vec![bind(&node.config.run, "/host")];
+    let spec = ContainerSpec { mounts, ..sh("grep -c ' /host' /proc/mounts") };
+    assert_eq!(node.finish(spec).await.1, "1\n");
+    node.clear().await;
+}
+
 /// A shared tmpfs on the host, unmounted on drop.
 struct SharedDirectory(PathBuf);
 

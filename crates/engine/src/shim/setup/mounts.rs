@@ -24,7 +24,7 @@ use pathrs::Root;
 pub use self::place::landing;
 pub use self::requested::Sources;
 use crate::plan::Plan;
-use crate::shim::tree::set_read_only;
+use crate::shim::tree::{self, set_read_only};
 
 /// A container's filesystem under construction.
 pub struct Filesystem<'a> {
@@ -57,7 +57,13 @@ impl<'a> Filesystem<'a> {
 
     /// Creates the mounts that the plan requests.
     pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), String> {
-        requested::mount_all(self.plan, &self.root, sources)
+        let set_propagation = |kind| {
+            tree::change(&self.root, kind).map_err(|e| format!("set the root's propagation: {e}"))
+        };
+        // A recursive bind mount of a host directory above the root must not copy the root, whose /proc is not masked yet.
+        set_propagation(MsFlags::MS_UNBINDABLE)?;
+        requested::mount_all(self.plan, &self.root, sources)?;
+        set_propagation(MsFlags::MS_PRIVATE)
     }
 
     /// Creates the working directory if it is missing, and returns its path without symlinks.
