@@ -15,6 +15,13 @@ hostname machine
 for module in loop dummy overlay veth bridge br_netfilter vxlan tun nf_tables; do
     modprobe "$module" || echo "FAIL load the kernel module $module"
 done
+# User namespaces need ID-mapped mounts, which tmpfs supports only since Linux 6.3.
+for directory in /var/lib /tmp; do
+    image=/vm/${directory##*/}.img
+    truncate -s 1G "$image" && mke2fs -F "$image" >/dev/null &&
+        mount -t ext4 -o loop "$image" $directory || echo "FAIL mount a filesystem at $directory"
+done
+chmod 1777 /tmp
 ip link set lo up
 ip link add uplink type dummy
 ip address add 198.18.0.1/24 dev uplink
