@@ -18,6 +18,7 @@ use swarm_api::FindTaskContainerRequest;
 use swarm_client::engine::EngineError;
 use tokio::io::copy_bidirectional;
 
+use crate::access::Access;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::version::Version;
@@ -95,7 +96,7 @@ impl Elsewhere {
         let makes_exec =
             *request.method() == Method::POST && request.uri().path().ends_with("/exec");
         *request.uri_mut() = Uri::try_from(path).map_err(|e| Error::invalid(e.to_string()))?;
-        if is_read_only {
+        if request.extensions().get() == Some(&Access::ReadOnly) {
             request.headers_mut().insert(READ_ONLY_HEADER, HeaderValue::from_static("1"));
         }
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_static("node"));
