@@ -82,7 +82,9 @@ impl ClusterPort {
         let Some(connection) = handshake.await.flatten() else { return };
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
-        let account = self.budgets.account(self.peer(&info));
+        // The connection outlives changes of the manager list, so its settings follow the certificate. Requests check the list.
+        let peer = callers::of_peer(info.caller(), remote, &SessionState::default());
+        let account = self.budgets.account(peer);
         let http2 = Http2 { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
         let serving = http2.serve(connection, move |request| self.handle(&info, request));
         // A throttled connection would notice its eviction late, and hold its memory until then.
