@@ -1,4 +1,4 @@
-//! Audits Docker API requests. [`rules`] says for each route whether it is audited, and as what.
+//! Audits Docker API requests. [`rules`] declares each route's audit action.
 //!
 //! A request is recorded once, by the node that serves it, for local and remote users alike. A request that only calls a gRPC
 //! service is recorded by that service. Command lines and bodies are never recorded, because they may contain passwords.
@@ -44,7 +44,7 @@ impl Audit {
         self.0.lock().object = Some(object);
     }
 
-    /// Sets the object to several of one `kind`. Does nothing if there are no `names`.
+    /// Sets the object to several of one `kind`. Has no effect if `names` is empty.
     pub fn set_objects(&self, kind: &str, names: &[String]) {
         if !names.is_empty() {
             self.set_object(format!("{kind} {}", names.join(", ")));
@@ -132,7 +132,7 @@ pub async fn note(State(api): State<Api>, mut request: Request, next: Next) -> R
     })
 }
 
-/// Marks the responses of handlers. It must be inside the authorization layers: no gRPC service sees what they deny.
+/// Marks the responses of handlers. It must be inside the authorization layers: requests that they deny reach no gRPC service.
 pub async fn mark_handled(mut response: Response) -> Response {
     response.extensions_mut().insert(Handled);
     response

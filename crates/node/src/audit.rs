@@ -44,7 +44,7 @@ impl NodeAudit {
         self.recorder.note(event);
     }
 
-    /// Starts the event of a call to a node-local service, if its rule says that it is audited.
+    /// Starts the event of a call to a node-local service, if its rule requires one.
     pub async fn begin(&self, request: &mut Request<Body>) -> Option<PendingEvent> {
         match effect(request.uri().path())? {
             Effect::Audited => Some(self.start(request)),
@@ -73,7 +73,7 @@ impl NodeAudit {
             }
             _ => String::new(),
         };
-        // The object of a call whose handler names none is the node itself.
+        // The object defaults to the node itself.
         let node = session.message.as_ref().and_then(|message| message.node.as_ref());
         let object = node.map_or_else(|| "node".into(), |node| format!("node {}", node.hostname()));
         let origin = Deed { user, object, ..Deed::default() };

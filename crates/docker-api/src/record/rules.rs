@@ -7,22 +7,22 @@ use self::Effect::{Audited, Delegated, ReadOnly, Stream, Tunnel};
 use self::Object::{Container, Exec, NewImage, Path, Query};
 use crate::route_pattern::capture;
 
-/// What a request does, which decides whether it is audited.
+/// The effect of a request, which determines whether it is audited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Changes nothing and discloses no files.
+    /// Does not modify state or disclose files.
     ReadOnly,
-    /// Adjusts the terminal of a stream whose start was audited.
+    /// Adjusts the terminal of an already audited stream.
     Stream,
     /// Recorded with this action.
     Audited(&'static str, Object),
     /// Calls a gRPC service, which records it. It is recorded here only if it is denied before that.
     Delegated(&'static str, Object),
-    /// Opens a BuildKit connection, whose calls are audited one by one. It is recorded here only if it is denied.
+    /// Opens a BuildKit connection. Its calls are audited individually, so it is recorded here only if it is denied.
     Tunnel(&'static str),
 }
 
-/// Where the name of the object comes from. A handler can replace it.
+/// The source of the object's name. A handler can replace it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Object {
     /// An object of this kind, named by the wildcard of the path if there is one.

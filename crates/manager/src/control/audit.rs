@@ -70,9 +70,9 @@ fn complete(node: &Node, mut event: Deed) -> Deed {
     event
 }
 
-/// Returns a worker's events, attributed to that worker whatever they claim.
+/// Returns a worker's events, attributed to that worker regardless of their content.
 fn attribute(worker: &Node, report: ReportDeedsRequest, now: i64) -> Vec<Deed> {
-    // An event instead of the log's own counter, which does not say who lost events.
+    // An event instead of the log's own counter, which does not identify the node.
     let overflow = (report.lost > 0).then(|| Deed {
         action: "drop_audit_events".into(),
         outcome: UNKNOWN.into(),

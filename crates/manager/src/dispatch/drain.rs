@@ -19,7 +19,7 @@ const LOOK: Duration = Duration::from_millis(250);
 /// no session is waited for, until it is declared down: its daemon restarts, or has yet to find a new leader, and meanwhile
 /// its tables lead people where they did before.
 ///
-/// Each call makes other nodes' assignments be recomputed, so `node_id` may ask only about its own services and networks.
+/// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and networks.
 pub(super) async fn drained(shared: &Shared, node_id: &str, request: &AwaitDrainedRequest) {
     let view = shared.store.view();
     let Some(caller) = view.get::<Node>(node_id) else { return };

@@ -97,7 +97,7 @@ impl Authorizer {
 
     /// Rejects a call that its caller may not make. Returns the audit event of an audited call, to be finished with the response.
     ///
-    /// A client's denied call is recorded whatever its effect.
+    /// A client's denied call is recorded regardless of its effect.
     pub fn check(&self, request: &mut http::Request<Body>) -> Result<Option<PendingEvent>, Status> {
         let path = request.uri().path();
         let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);

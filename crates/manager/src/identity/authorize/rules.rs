@@ -1,15 +1,15 @@
-//! The rule of every RPC: who may call it, and whether it is audited. A call without a rule is rejected, so a new RPC cannot be
+//! The rule of every RPC: its permitted callers, and whether it is audited. A call without a rule is rejected, so a new RPC cannot be
 //! used until both are decided.
 
 use super::Audience::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
 use Effect::{Audited, AuditedFirst, Protocol, ReadOnly, Tunnel};
 
-/// What a call does, which decides whether it is audited. The audit action is the method name in snake case.
+/// The effect of a call, which determines whether it is audited. The audit action is the method name in snake case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Changes nothing and discloses no credentials.
+    /// Does not modify state or disclose credentials.
     ReadOnly,
-    /// Changes something or discloses credentials. Recorded when it ends.
+    /// Modifies state or discloses credentials. Recorded on completion.
     Audited,
     /// Recorded before it starts, because the node cannot report anything afterwards.
     AuditedFirst,
@@ -19,7 +19,7 @@ pub enum Effect {
     Protocol,
 }
 
-/// A service, some of its methods, who may call them, and their effect.
+/// A service, some of its methods, their permitted callers, and their effect.
 type Rule = (&'static str, &'static str, Audience, Effect);
 
 const RULES: &[Rule] = &[
