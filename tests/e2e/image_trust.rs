@@ -113,7 +113,8 @@ fn reference_with_a_digest_creates_no_tag_by_peer_fetch_or_pull() {
     // A tag on a worker does not decide what an admin runs on a manager either.
     cluster.load_busybox("w1");
     ctl(&cluster, "w1", "image tag busybox 127.0.0.1:5000/tool:1").ok();
-    ctl(&cluster, "m1", "run --rm 127.0.0.1:5000/tool:1 true").refused();
+    let run = ctl(&cluster, "m1", "run --rm 127.0.0.1:5000/tool:1 true");
+    assert!(run.stderr.contains("has no such repository or tag"), "{run:?}");
 }
 
 #[test]
