@@ -120,6 +120,8 @@ pub(crate) fn replace(
         if !clean {
             task.spec.clone_from(&old.spec);
             task.spec_version = old.spec_version;
+            // The restriction belongs to the image, which may differ from that of the current spec.
+            task.image_access = old.image_access;
             let (userns, docker_socket) = kept.unwrap_or_default();
             task.set_userns(userns);
             task.set_docker_socket(docker_socket);

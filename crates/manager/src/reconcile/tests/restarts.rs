@@ -257,3 +257,28 @@ fn a_task_that_loses_its_node_goes_elsewhere_unless_its_policy_is_never() {
         }
     }
 }
+
+#[test]
+fn a_restart_during_an_update_keeps_the_restriction_of_the_old_image() {
+    use swarm_api::ImageAccess;
+
+    let mut world = World::new(&["a"]);
+    world.service("web", 2, |spec| {
+        let (parallelism, delay) = (1, seconds(100_000));
+        spec.update = Some(UpdateConfig { parallelism, delay, ..UpdateConfig::default() });
+    });
+    world.edit::<Service>("web", |service| {
+        service.image_access.insert("app:1".into(), ImageAccess::Registry.into());
+    });
+    world.live_on();
+    world.set_image("web", "app:2");
+    world.live_on();
+    let outdated =
+        |world: &World| world.live("web").into_iter().find(|task| task.spec_version == 1).unwrap();
+    let first = outdated(&world);
+    world.report(&first.id, TaskState::Failed);
+    world.wait(60);
+    let second = outdated(&world);
+    assert_ne!(second.id, first.id);
+    assert_eq!(second.image_access(), ImageAccess::Registry);
+}
