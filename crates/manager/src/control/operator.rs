@@ -21,11 +21,13 @@ mod usage;
 mod volume;
 
 use ownership::{Stacks, stack_of};
+use volume::ProtectedVolumes;
 
 /// Rejects a transaction that `client` may not commit. `None` is root on a node.
 pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     if let Some(client) = restricted(client) {
-        Operator { client, view: tx.view(), stacks: OnceCell::new() }.check_writes(tx)?;
+        let (stacks, volumes) = (OnceCell::new(), OnceCell::new());
+        Operator { client, view: tx.view(), stacks, volumes }.check_writes(tx)?;
         quota::check(tx)?;
     }
     // These protect admins too, from names that an operator took earlier.
@@ -40,7 +42,7 @@ pub fn check_known<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<
 }
 
 /// Returns the client unless it is an admin.
-fn restricted(client: Option<&ApiClient>) -> Option<&ApiClient> {
+pub fn restricted(client: Option<&ApiClient>) -> Option<&ApiClient> {
     client.filter(|client| client.role() != ClientRole::Admin)
 }
 
@@ -71,6 +73,8 @@ struct Operator<'a> {
     view: &'a View,
     /// Lazy, because it reads every object.
     stacks: OnceCell<Stacks<'a>>,
+    /// Lazy, because it reads every service.
+    volumes: OnceCell<ProtectedVolumes<'a>>,
 }
 
 impl<'a> Operator<'a> {

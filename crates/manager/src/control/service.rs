@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::reconcile;
 use crate::reconcile::{job, revision};
 
+pub(super) mod batch;
 mod image_access;
 mod ports;
 mod resolve;
@@ -38,6 +39,7 @@ pub async fn change(
     request: ChangeServicesRequest,
 ) -> Result<ChangeServicesResponse, ApiError> {
     let ChangeServicesRequest { removed, created, updated } = request;
+    batch::check_count(context.client.as_ref(), removed.len() + created.len() + updated.len())?;
     let now = context.clock.now_nanos();
     let made = created.into_iter().enumerate();
     let made = made.map(|(index, request)| new_service(context.new_id(index), request));
@@ -51,13 +53,16 @@ pub async fn change(
         for request in &removed {
             remove_one(tx, &request.service)?;
         }
-        let mut ids = Vec::new();
+        let (mut ids, mut batch) = (Vec::new(), batch::Batch::new(context.client.as_ref()));
         for service in &made {
             create_one(context, tx, service.clone(), now)?;
+            batch.add(tx.view(), &service.id)?;
             ids.push(service.id.clone());
         }
         for update in &updates {
-            ids.push(update.carry_out(context, tx, now)?);
+            let id = update.carry_out(context, tx, now)?;
+            batch.add(tx.view(), &id)?;
+            ids.push(id);
         }
         ids.iter().try_for_each(|id| ports::refuse_conflicts(&before, tx.view(), id))?;
         Ok(ids)

@@ -60,6 +60,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<Applied, 
 
 /// Makes first what services use, then changes all services at once.
 async fn apply_all(context: &ControlContext, changes: Vec<Change>) -> Result<Applied, ApiError> {
+    service::batch::check_count(context.client.as_ref(), changes.len())?;
     let mut services = ChangeServicesRequest::default();
     for change in changes {
         match change {

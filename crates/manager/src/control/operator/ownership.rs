@@ -67,7 +67,10 @@ impl<'a> Stacks<'a> {
         let mut stacks = assigned(view.cluster());
         let quotas = view.cluster().into_iter().flat_map(|cluster| cluster.stack_quotas.keys());
         stacks.extend(quotas.map(String::as_str));
-        stacks.extend(Member::all(view).map(|member| member.stack));
+        stacks.extend(view.all::<Service>().map(stack_of));
+        stacks.extend(view.all::<Network>().map(stack_of));
+        stacks.extend(view.all::<Secret>().map(stack_of));
+        stacks.extend(view.all::<Config>().map(stack_of));
         stacks.remove("");
         Self(stacks)
     }

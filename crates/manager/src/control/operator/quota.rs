@@ -11,7 +11,7 @@ use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::ownership::{assigned, stack_of};
-use super::usage::{Metered, Usage};
+use super::usage::{Metered, Usage, is_lingering, of_task};
 use crate::error::ApiError;
 
 /// The key of the shared quota, and of the default for all stacks.
@@ -47,13 +47,26 @@ impl<'a> Quotas<'a> {
 
     fn add<'o, T: Metered>(&self, totals: &mut Totals<'a>, objects: impl Iterator<Item = &'o T>) {
         for object in objects {
-            let key = self.keys.get(stack_of(object)).copied().unwrap_or(SHARED);
-            totals.entry(key).or_default().add(object.usage(self.view));
+            totals.entry(self.key(stack_of(object))).or_default().add(object.usage(self.view));
         }
     }
 
-    fn totals(&self) -> Totals<'a> {
+    fn key(&self, stack: &str) -> &'a str {
+        self.keys.get(stack).copied().unwrap_or(SHARED)
+    }
+
+    /// Returns the usage of the tasks that are slow to stop.
+    fn lingering(&self) -> Totals<'a> {
         let mut totals = Totals::new();
+        for task in self.view.all::<Task>().filter(|task| is_lingering(self.view, task)) {
+            let key = self.key(stack::of(task.service_annotations.as_ref()));
+            totals.entry(key).or_default().add(of_task(task.spec.as_deref()));
+        }
+        totals
+    }
+
+    fn totals(&self) -> Totals<'a> {
+        let mut totals = self.lingering();
         self.add(&mut totals, self.view.all::<Service>());
         self.add(&mut totals, self.view.all::<Network>());
         self.add(&mut totals, self.view.all::<Secret>());
@@ -76,6 +89,11 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     quotas.add_written::<Network>(tx, &mut written);
     quotas.add_written::<Secret>(tx, &mut written);
     quotas.add_written::<Config>(tx, &mut written);
+    // Each replacement of tasks can add to those that are still stopping.
+    let replaces_tasks = tx.written::<Service>().any(|(before, after)| {
+        before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
+    });
+    let lingering = if replaces_tasks { quotas.lingering() } else { Totals::new() };
     let mut totals = None;
     for (key, after) in written.1 {
         let before = written.0.get(key).copied().unwrap_or_default();
@@ -88,7 +106,8 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
             if demands_limits && unlimited(after) > unlimited(before) {
                 return Err(missing_limit(key, resource));
             }
-            if after.amount(resource) > before.amount(resource) {
+            let accumulates = lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
+            if accumulates || after.amount(resource) > before.amount(resource) {
                 let totals = totals.get_or_insert_with(|| quotas.totals());
                 let total = totals.get(key).map_or(0, |usage| usage.amount(resource));
                 if total > limit {

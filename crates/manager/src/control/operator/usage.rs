@@ -1,11 +1,16 @@
 //! Computes the quota usage of objects: the maximum that they can use without another API
 //! call.
 
+use std::time::Duration;
+
 use prost::Message;
 use swarm_api::quota::Resource;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_raft_store::View;
+
+/// Tasks with a longer stop grace period count until they have exited.
+const FREE_STOP_GRACE: Duration = Duration::from_secs(60);
 
 /// Amounts of the quota's resources. Sums saturate.
 #[derive(Debug, Clone, Copy, Default)]
@@ -73,8 +78,40 @@ impl Metered for Service {
     fn usage(&self, view: &View) -> Usage {
         let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
         let specs = self.spec.iter().chain(previous).map(|spec| of_spec(view, spec));
-        specs.fold(Usage::default(), |most, usage| most.combine(usage, u64::max))
+        let most = specs.fold(Usage::default(), |most, usage| most.combine(usage, u64::max));
+        // A slow or paused update leaves tasks with the larger limits of an earlier spec.
+        let mut current = self.spec.as_ref().map(|spec| of_spec(view, spec)).unwrap_or_default();
+        let per_task = of_task(self.task_spec());
+        for task in view.tasks_of_service(&self.id).filter(|t| t.is_wanted() && !t.is_terminal()) {
+            current.add(of_task(task.spec.as_deref()).combine(per_task, u64::saturating_sub));
+        }
+        most.combine(current, u64::max)
     }
+}
+
+/// Returns the usage of one task.
+pub fn of_task(spec: Option<&TaskSpec>) -> Usage {
+    let resources = spec.and_then(|spec| spec.resources.as_ref());
+    let largest = |field: fn(&Resources) -> i64| {
+        let amounts = resources.into_iter().flat_map(|r| r.limits.iter().chain(&r.reservations));
+        Some(amounts.map(field).max().map_or(0, |most| u64::try_from(most).unwrap_or(0)))
+    };
+    let amounts = StackQuota {
+        replicas: Some(1),
+        nano_cpus: largest(|resources| resources.nano_cpus),
+        memory_bytes: largest(|resources| resources.memory_bytes),
+        ..StackQuota::default()
+    };
+    Usage { amounts, ..Usage::default() }
+}
+
+/// Whether a task that no service counts any more can keep running for a long time.
+pub fn is_lingering(view: &View, task: &Task) -> bool {
+    let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
+    grace.is_some_and(|grace| time::to_std(grace) > FREE_STOP_GRACE)
+        && task.is_on_node()
+        && !task.is_wanted()
+        && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
 }
 
 /// Whether the managers may still return to the previous spec because an update fails.
@@ -106,17 +143,14 @@ fn of_spec(view: &View, spec: &ServiceSpec) -> Usage {
 
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
-    let reservations = resources.reservations.unwrap_or_default();
-    let total = |field: fn(&Resources) -> i64| {
-        let per_task = u64::try_from(field(&limits).max(field(&reservations))).unwrap_or(0);
-        Some(per_task.saturating_mul(running))
-    };
+    let per_task = of_task(spec.task.as_ref());
+    let total = |resource: Resource| Some(per_task.amount(resource).saturating_mul(running));
     let unlimited = |limit: i64| Some(if limit > 0 { 0 } else { running });
     Usage {
         amounts: StackQuota {
             replicas: Some(tasks),
-            nano_cpus: total(|resources| resources.nano_cpus),
-            memory_bytes: total(|resources| resources.memory_bytes),
+            nano_cpus: total(Resource::Cpu),
+            memory_bytes: total(Resource::Memory),
             objects: Some(1),
             size_bytes: Some(copies.saturating_mul(spec.encoded_len() as u64)),
         },

@@ -1,8 +1,12 @@
 //! Volume ownership. Volumes are not cluster objects, so only the name identifies the stack, and a
 //! name may be a template that is expanded on the node.
 
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_raft_store::View;
 
 use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_of};
 use super::{Operator, admin_only, out_of_scope};
@@ -30,38 +34,101 @@ impl Operator<'_> {
         {
             return Err(foreign());
         }
-        let mounts_it = |other: &&Service| named_volumes(other).any(|m| overlap(source, &m.source));
-        for other in self.view.all::<Service>().filter(mounts_it) {
-            let other_stack = stack_of(other);
-            let is_shared = other_stack == stack
-                || (!other_stack.is_empty() && self.client.may_change(other_stack));
-            if !is_shared || stack::is_system(other.labels()) {
-                return Err(foreign());
-            }
-            // The volume could be a host directory, or hold files that the other service executes.
-            if let Some(access) = other.task_spec().filter(|_| is_new).and_then(grant::host_access)
-            {
-                let other = other.name();
-                let reason = format!("volume {source} is used by service {other} with {access}");
-                return Err(admin_only(self.client, &reason));
-            }
+        let volumes = self.volumes.get_or_init(|| ProtectedVolumes::of(self.client, self.view));
+        if volumes.foreign.overlapping(source).is_some() {
+            return Err(foreign());
         }
-        Ok(())
+        // The volume could be a host directory, or hold files that the other service executes.
+        let Some(other) = volumes.with_host_access.overlapping(source).filter(|_| is_new) else {
+            return Ok(());
+        };
+        let access = other.task_spec().and_then(grant::host_access).unwrap_or_default();
+        let reason = format!("volume {source} is used by service {} with {access}", other.name());
+        Err(admin_only(self.client, &reason))
     }
 }
 
-/// Whether `own` and `other` can expand to the same name. An `other` that starts with an action
-/// could be any name, and is ignored so that it does not block every volume.
-fn overlap(own: &str, other: &str) -> bool {
-    let ((own, own_is_open), (other, other_is_open)) = (literal_prefix(own), literal_prefix(other));
-    let extends =
-        (own_is_open && other.starts_with(own)) || (other_is_open && own.starts_with(other));
-    !other.is_empty() && (own == other || extends)
+/// The volumes that an operator may not mount, each with a service that uses it.
+#[derive(Default)]
+pub(super) struct ProtectedVolumes<'a> {
+    foreign: NameIndex<'a, &'a Service>,
+    with_host_access: NameIndex<'a, &'a Service>,
+}
+
+impl<'a> ProtectedVolumes<'a> {
+    fn of(client: &ApiClient, view: &'a View) -> Self {
+        let mut volumes = Self::default();
+        for service in view.all::<Service>() {
+            let stack = stack_of(service);
+            let is_foreign =
+                stack.is_empty() || !client.may_change(stack) || stack::is_system(service.labels());
+            let index = if is_foreign {
+                &mut volumes.foreign
+            } else if service.task_spec().and_then(grant::host_access).is_some() {
+                &mut volumes.with_host_access
+            } else {
+                continue;
+            };
+            for mount in named_volumes(service) {
+                index.insert(&mount.source, service);
+            }
+        }
+        volumes
+    }
+}
+
+/// Values by volume name. A name may be a template, which stands for every name with its literal prefix.
+struct NameIndex<'a, T> {
+    /// By plain name or literal prefix.
+    literals: BTreeMap<&'a str, T>,
+    /// Only templates, by the length of their prefix and the prefix.
+    templates: BTreeMap<usize, BTreeMap<&'a str, T>>,
+}
+
+impl<T> Default for NameIndex<'_, T> {
+    fn default() -> Self {
+        Self { literals: BTreeMap::new(), templates: BTreeMap::new() }
+    }
+}
+
+impl<'a, T: Copy> NameIndex<'a, T> {
+    /// A name that starts with an action could be any name, and is ignored so that it does not block every volume.
+    fn insert(&mut self, name: &'a str, value: T) {
+        let (literal, is_template) = literal_prefix(name);
+        if literal.is_empty() {
+            return;
+        }
+        self.literals.insert(literal, value);
+        if is_template {
+            self.templates.entry(literal.len()).or_default().insert(literal, value);
+        }
+    }
+
+    /// Returns the value of an entry that can expand to the same name as `name`.
+    fn overlapping(&self, name: &str) -> Option<T> {
+        let (literal, is_template) = literal_prefix(name);
+        let mut following = self.literals.range::<str, _>((Included(literal), Unbounded));
+        if let Some((other, value)) = following.next()
+            && (*other == literal || (is_template && other.starts_with(literal)))
+        {
+            return Some(*value);
+        }
+        let mut shorter = self.templates.range(..=literal.len());
+        shorter.find_map(|(length, prefixes)| prefixes.get(literal.get(..*length)?).copied())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn overlap(own: &str, other: &str) -> bool {
+        let mut index = NameIndex::default();
+        for name in ["a", "{{.Node.ID}}", "shoq{{.Node.ID}}", other] {
+            index.insert(name, ());
+        }
+        index.overlapping(own).is_some()
+    }
 
     #[test]
     fn a_template_overlaps_every_name_that_it_can_expand_to() {

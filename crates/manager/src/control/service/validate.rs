@@ -17,6 +17,8 @@ mod network;
 #[cfg(test)]
 mod tests;
 
+pub use self::limits::list_entries;
+
 /// A thousandth of a CPU.
 const MIN_NANO_CPUS: i64 = 1_000_000;
 /// Containers do not start with less memory.

@@ -29,6 +29,11 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
 }
 
+/// Returns the total number of entries in the lists of a spec.
+pub fn list_entries(spec: &ServiceSpec) -> usize {
+    lists(spec).into_iter().map(|(_, count)| count).sum()
+}
+
 /// All lists of a spec with their lengths.
 fn lists(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
     let mut lists = vec![

@@ -110,3 +110,83 @@ async fn invented_stacks_share_one_quota() {
     set(&root, "two", Resource::Objects, 10).await;
     make(&ci, scaled("two_web", "two", 2)).await.unwrap();
 }
+
+/// Creates a running task of `service` on the node `n1`.
+async fn run_task(root: &ControlContext, service: &Service, id: &str, desired: TaskState) {
+    let task = Task {
+        id: id.into(),
+        service_id: service.id.clone(),
+        node_id: "n1".into(),
+        spec: service.task_spec().cloned().map(Into::into),
+        spec_version: service.spec_version,
+        service_annotations: service.spec.as_ref().and_then(|spec| spec.annotations.clone()),
+        desired_state: desired.into(),
+        status: Some(TaskStatus { state: TaskState::Running.into(), ..TaskStatus::default() }),
+        ..Task::default()
+    };
+    root.write(|tx| Ok(tx.create(task.clone())?)).await.unwrap();
+}
+
+fn limit_memory(spec: &mut ServiceSpec, mebibytes: i64) {
+    let limits = Some(Resources { memory_bytes: mebibytes << 20, ..Resources::default() });
+    spec.task.as_mut().unwrap().resources.get_or_insert_default().limits = limits;
+}
+
+#[tokio::test]
+async fn tasks_that_an_update_has_not_replaced_keep_their_share() {
+    let (root, ci) = contexts(&["shop"]).await;
+    set(&root, "shop", Resource::Memory, 100 << 20).await;
+    let (mut web, mut api) = (scaled("shop_web", "shop", 1), scaled("shop_api", "shop", 1));
+    limit_memory(&mut web, 90);
+    limit_memory(&mut api, 90);
+    let web = make(&ci, web).await.unwrap();
+    run_task(&root, &web, "t1", TaskState::Running).await;
+    edit(&ci, "shop_web", |spec| limit_memory(spec, 5)).await.unwrap();
+    assert_exceeds(make(&ci, api.clone()).await, "memory");
+    root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
+    make(&ci, api).await.unwrap();
+}
+
+#[tokio::test]
+async fn tasks_with_a_long_grace_period_count_until_they_exit() {
+    let (root, ci) = contexts(&["shop"]).await;
+    set(&root, "shop", Resource::Replicas, 1).await;
+    root.write(|tx| Ok(tx.create(Node { id: "n1".into(), ..Node::default() })?)).await.unwrap();
+    let mut web = scaled("shop_web", "shop", 1);
+    container(&mut web).stop_grace_period = Some(time::to_proto(Duration::from_secs(86_400)));
+    let web = make(&ci, web).await.unwrap();
+    run_task(&root, &web, "t1", TaskState::Shutdown).await;
+    let restart = |spec: &mut ServiceSpec| spec.task.as_mut().unwrap().force_update += 1;
+    assert_exceeds(edit(&ci, "shop_web", restart).await, "replicas");
+    edit(&ci, "shop_web", |spec| spec.mode = replicas(0)).await.unwrap();
+    assert_exceeds(make(&ci, scaled("shop_api", "shop", 1)).await, "replicas");
+    root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
+    make(&ci, scaled("shop_api", "shop", 1)).await.unwrap();
+}
+
+/// Comparing every volume with every other one would take minutes.
+#[tokio::test]
+async fn the_work_of_one_transaction_is_bounded() {
+    let (_, ci) = contexts(&["shop"]).await;
+    let with_volumes = |number: usize| {
+        let mut spec = scaled(&format!("shop_{number}"), "shop", 0);
+        let volume = |index: usize| {
+            mount::parse_csv(&format!("source=shop_{number}x{index},target=/{index}")).unwrap()
+        };
+        container(&mut spec).mounts = (0..1000).map(volume).collect();
+        CreateServiceRequest { spec: Some(spec), registry_auth: None }
+    };
+    let change = async |created, updated| {
+        let request = ChangeServicesRequest { created, updated, removed: Vec::new() };
+        service::change(&ci, request).await.map(drop).map_err(|error| error.to_string())
+    };
+    let error = change((0..21).map(with_volumes).collect(), Vec::new()).await.unwrap_err();
+    assert!(error.contains("deploy fewer services at once"), "{error}");
+    change((0..19).map(with_volumes).collect(), Vec::new()).await.unwrap();
+    let spec = with_volumes(0).spec;
+    let update = UpdateServiceRequest { service_id: "shop_0".into(), spec, ..Default::default() };
+    let error = change(Vec::new(), vec![update; 2]).await.unwrap_err();
+    assert!(error.contains("changes service shop_0 twice"), "{error}");
+    let error = change(Vec::new(), vec![UpdateServiceRequest::default(); 2001]).await.unwrap_err();
+    assert!(error.contains("at most 2000"), "{error}");
+}

@@ -1,0 +1,60 @@
+//! Bounds the work of an operator's transaction. A transaction delays all other writes of the cluster, and quotas are checked
+//! only at its end.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::{ApiClient, Service};
+use swarm_raft_store::View;
+
+use super::validate;
+use crate::control::operator::restricted;
+use crate::error::ApiError;
+
+/// Maximum number of changes in one request of an operator.
+const MAX_CHANGES: usize = 2000;
+/// Maximum number of mounts, ports, aliases and other list entries in all services that one request of an operator writes.
+const MAX_LIST_ENTRIES: usize = 20_000;
+
+/// Rejects an operator's request with too many changes.
+pub fn check_count(client: Option<&ApiClient>, changes: usize) -> Result<(), ApiError> {
+    if changes > MAX_CHANGES && restricted(client).is_some() {
+        return Err(ApiError::Invalid(format!(
+            "the request has {changes} changes; an operator may send at most {MAX_CHANGES} at once"
+        )));
+    }
+    Ok(())
+}
+
+/// The services that a transaction has written so far.
+pub struct Batch {
+    is_limited: bool,
+    ids: BTreeSet<String>,
+    list_entries: usize,
+}
+
+impl Batch {
+    /// Starts a transaction of `client`. Admins have no limits.
+    pub fn new(client: Option<&ApiClient>) -> Self {
+        Self { is_limited: restricted(client).is_some(), ids: BTreeSet::new(), list_entries: 0 }
+    }
+
+    /// Counts the service `id` after it was written. Fails if it was written before, or the batch is too large.
+    pub fn add(&mut self, view: &View, id: &str) -> Result<(), ApiError> {
+        let Some(service) = view.get::<Service>(id).filter(|_| self.is_limited) else {
+            return Ok(());
+        };
+        if !self.ids.insert(id.to_owned()) {
+            let name = service.name();
+            return Err(ApiError::Invalid(format!("the request changes service {name} twice")));
+        }
+        self.list_entries += service.spec.as_ref().map_or(0, validate::list_entries);
+        if self.list_entries > MAX_LIST_ENTRIES {
+            return Err(ApiError::Invalid(format!(
+                "the services have more than {MAX_LIST_ENTRIES} mounts, ports, aliases and other \
+                 list entries in total: deploy fewer services at once"
+            )));
+        }
+        Ok(())
+    }
+}
