@@ -1,6 +1,7 @@
 //! JSON that clients send, read field by field as Docker reads it: keys match without regard to case, null is as good as
 //! absent, and keys that nobody asks for are ignored. What Docker would honour and we do not is refused by name.
 
+mod decoded_size;
 mod spec;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use num_traits::Bounded;
 use serde_json::Value;
+use swarm_budget::Reservation;
 use tokio::time::timeout;
 
 use crate::error::{Error, Result};
@@ -22,6 +24,8 @@ pub struct Fields {
     path: String,
     // By their names in lower case.
     values: BTreeMap<String, Value>,
+    /// Charges the parsed body to its caller. Only the top-level object has one.
+    _memory: Option<Reservation>,
 }
 
 /// A body takes no longer than this: a client that sends it byte by byte keeps nothing here.
@@ -36,7 +40,12 @@ impl<S: Send + Sync> FromRequest<S> for Fields {
             .await
             .map_err(|_| Error::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time"))?
             .map_err(|error| Error::new(error.status(), error.body_text()))?;
-        if body.is_empty() { Ok(Self::default()) } else { Self::parse(&body) }
+        if body.is_empty() {
+            return Ok(Self::default());
+        }
+        let memory = swarm_budget::reserve(decoded_size::estimate(&body))
+            .map_err(|error| Error::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()))?;
+        Ok(Self { _memory: memory, ..Self::parse(&body)? })
     }
 }
 
@@ -53,7 +62,7 @@ impl Fields {
             Value::Null => Ok(Fields { path, ..Self::default() }),
             Value::Object(map) => {
                 let values = map.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
-                Ok(Fields { path, values: values.collect() })
+                Ok(Fields { path, values: values.collect(), _memory: None })
             }
             other => Err(mismatch(&path, "an object", &other)),
         }

@@ -5,6 +5,7 @@ pub mod callers;
 pub mod clients;
 pub mod cluster_port;
 pub mod connection;
+mod decoded_size;
 mod grpc;
 pub mod peer;
 pub mod router;

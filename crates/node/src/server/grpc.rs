@@ -22,6 +22,8 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Service, ServiceExt};
 
+use super::decoded_size;
+
 /// Requests still in progress this long after shutdown began are aborted.
 const DRAIN: Duration = Duration::from_secs(2);
 /// A join needs one stream.
@@ -117,8 +119,13 @@ pub async fn call<S>(account: Account, service: S, request: Request<Body>) -> Re
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
-    let served = account.serve(Protocol::Grpc, request, |request| async move {
-        let Ok(response) = service.oneshot(request.map(Body::new)).await;
+    let served = account.clone().serve(Protocol::Grpc, request, |request| async move {
+        let reserved = decoded_size::reserve(&account, request.map(Body::new)).await;
+        let (request, _decoded) = match reserved {
+            Ok(reserved) => reserved,
+            Err(status) => return status.into_http::<Body>(),
+        };
+        let Ok(response) = service.oneshot(request).await;
         response
     });
     match served.await {

@@ -1,0 +1,53 @@
+//! Estimates the memory of a parsed JSON document, which can be a hundred times the length of its text. Pure.
+
+/// Bytes of the first node of an object's map.
+const OBJECT_BYTES: usize = 700;
+/// Bytes of one element or member, including spare capacity.
+const VALUE_BYTES: usize = 128;
+
+/// Returns the approximate bytes that `json` takes after parsing, without the contents of strings.
+pub fn estimate(json: &[u8]) -> usize {
+    let (mut total, mut is_in_string) = (0, false);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match (*byte, is_in_string) {
+            (b'"', _) => is_in_string = !is_in_string,
+            (b'\\', true) => {
+                bytes.next();
+            }
+            (b'{', false) => total += OBJECT_BYTES,
+            (b'[' | b',', false) => total += VALUE_BYTES,
+            _ => {}
+        }
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use axum::extract::{FromRequest, Request};
+    use axum::http::StatusCode;
+    use swarm_budget::{Budgets, Caller, Tier};
+
+    use crate::fields::Fields;
+
+    async fn status_for_operator(json: String) -> Option<StatusCode> {
+        let budgets = Budgets::on(tokio::runtime::Handle::current());
+        let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
+        let read = account.run(async move {
+            let fields = Fields::from_request(Request::new(Body::from(json)), &()).await;
+            fields.err().map(|error| error.status)
+        });
+        read.await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_body_is_charged_for_its_parsed_size() {
+        let objects = r#"{"":0},"#.repeat(100_000);
+        let nested = format!(r#"{{"a":"\"","b":[{objects}0]}}"#);
+        assert_eq!(status_for_operator(nested).await, Some(StatusCode::TOO_MANY_REQUESTS));
+        let text = serde_json::json!({ "a": objects }).to_string();
+        assert_eq!(status_for_operator(text).await, None);
+    }
+}

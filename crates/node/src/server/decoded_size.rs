@@ -1,0 +1,212 @@
+//! Charges the memory of a decoded gRPC request to its caller, before the request is decoded.
+//!
+//! The encoded size is not enough: an empty element of a repeated field has two bytes on the wire, and can take kilobytes in
+//! memory. The estimate follows the message descriptors and is accurate within a small factor.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{DescriptorProto, FieldDescriptorProto};
+use swarm_budget::{Account, Reservation, Tier};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+
+const PACKAGE: &str = ".swarm.v1";
+/// The services whose requests can be large. Each method takes one message named `METHODRequest`.
+const SERVICES: [&str; 7] = ["Audit", "Control", "Dispatcher", "Guests", "Logs", "Usage", "Watch"];
+/// Bytes before each gRPC message: a compression flag and a big-endian length.
+const PREFIX_LEN: usize = 5;
+/// Maximum nesting of messages.
+const MAX_DEPTH: usize = 32;
+/// Bytes of a `String`, a `Vec` or a map, without their contents.
+const HEADER_BYTES: usize = 24;
+/// Bytes of the largest scalar.
+const SCALAR_BYTES: usize = 8;
+/// A growing `Vec` doubles its capacity.
+const GROWTH: usize = 2;
+
+/// Message descriptors by their full names.
+type Descriptors = HashMap<String, DescriptorProto>;
+
+/// The fields of each message by number.
+static SCHEMA: LazyLock<HashMap<String, HashMap<usize, Field>>> = LazyLock::new(|| {
+    let mut descriptors = Descriptors::new();
+    add_descriptors(&mut descriptors, PACKAGE, &swarm_api::rpc::messages());
+    let mut schema = HashMap::new();
+    for (name, message) in &descriptors {
+        let fields = message.field.iter();
+        let fields = fields.map(|field| (field.number() as usize, Field::of(&descriptors, field)));
+        schema.insert(name.clone(), fields.collect());
+    }
+    schema
+});
+
+struct Field {
+    /// Heap bytes per element; 0 unless the field is repeated.
+    element_bytes: usize,
+    /// Whether one length-delimited value can hold many elements.
+    is_packed: bool,
+    /// Full name of a message or enum type.
+    type_name: String,
+}
+
+impl Field {
+    fn of(descriptors: &Descriptors, field: &FieldDescriptorProto) -> Self {
+        let is_repeated = field.label() == Label::Repeated;
+        let bytes = if is_repeated { value_size(descriptors, field, MAX_DEPTH) } else { 0 };
+        Self {
+            element_bytes: GROWTH * bytes,
+            is_packed: !matches!(field.r#type(), Type::Message | Type::String | Type::Bytes),
+            type_name: field.type_name().to_owned(),
+        }
+    }
+}
+
+fn add_descriptors(descriptors: &mut Descriptors, scope: &str, messages: &[DescriptorProto]) {
+    for message in messages {
+        let name = format!("{scope}.{}", message.name());
+        add_descriptors(descriptors, &name, &message.nested_type);
+        descriptors.insert(name, message.clone());
+    }
+}
+
+/// Returns the inline size of one value of a field, in bytes.
+fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: usize) -> usize {
+    if !matches!(field.r#type(), Type::Message | Type::String | Type::Bytes) {
+        return SCALAR_BYTES;
+    }
+    let Some(message) = descriptors.get(field.type_name()).filter(|_| depth > 0) else {
+        return HEADER_BYTES;
+    };
+    let size = |inner: &FieldDescriptorProto| match inner.label() {
+        Label::Repeated => HEADER_BYTES,
+        Label::Optional | Label::Required => value_size(descriptors, inner, depth - 1),
+    };
+    message.field.iter().map(size).sum()
+}
+
+/// Returns the fields of the request message of the call at `path`, if its service is checked.
+fn request_fields(path: &str) -> Option<&'static HashMap<usize, Field>> {
+    let (service, method) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
+    SERVICES.contains(&service).then(|| SCHEMA.get(&format!("{PACKAGE}.{method}Request")))?
+}
+
+/// Estimates the bytes that the elements of repeated fields take after decoding. `None` if the message is malformed.
+fn estimate(fields: &HashMap<usize, Field>, mut data: &[u8], depth: usize) -> Option<usize> {
+    let (depth, mut total) = (depth.checked_sub(1)?, 0);
+    while !data.is_empty() {
+        let key = prost::decode_length_delimiter(&mut data).ok()?;
+        let (number, wire_type) = (key >> 3, key & 7);
+        let length = match wire_type {
+            0 => prost::decode_length_delimiter(&mut data).map(|_| 0).ok()?,
+            1 => 8,
+            2 => prost::decode_length_delimiter(&mut data).ok()?,
+            5 => 4,
+            _ => return None,
+        };
+        let (value, rest) = data.split_at_checked(length)?;
+        data = rest;
+        let Some(field) = fields.get(&number) else { continue };
+        total += field.element_bytes * if field.is_packed { length.max(1) } else { 1 };
+        if let Some(nested) = SCHEMA.get(&field.type_name) {
+            total += estimate(nested, value, depth)?;
+        }
+    }
+    Some(total)
+}
+
+/// Reads a body that has at most one message. The caller's budget has already limited the length in its prefix.
+async fn read_message(mut body: Body) -> Result<Vec<u8>, Status> {
+    let mut buffer = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame?.into_data() else { continue };
+        buffer.extend_from_slice(&data);
+        if let [_, a, b, c, d, ..] = buffer[..]
+            && buffer.len() - PREFIX_LEN > u32::from_be_bytes([a, b, c, d]) as usize
+        {
+            return Err(Status::invalid_argument("this call takes only one message"));
+        }
+    }
+    Ok(buffer)
+}
+
+/// Reserves the memory for decoding `request` in the budget of `account`, and returns the unchanged request.
+///
+/// # Errors
+/// If the message is malformed or does not fit in the budget.
+pub async fn reserve(
+    account: &Account,
+    request: Request<Body>,
+) -> Result<(Request<Body>, Option<Reservation>), Status> {
+    // Anonymous calls to these services are denied before they are decoded.
+    let is_exempt =
+        account.caller().tier == Tier::Anonymous || account.limits().request_bytes == usize::MAX;
+    let fields = if is_exempt { None } else { request_fields(request.uri().path()) };
+    let Some(fields) = fields else { return Ok((request, None)) };
+    let (head, body) = request.into_parts();
+    let buffer = read_message(body).await?;
+    let bytes = estimate(fields, buffer.get(PREFIX_LEN..).unwrap_or_default(), MAX_DEPTH)
+        .ok_or_else(|| Status::invalid_argument("the request message is malformed"))?;
+    let reservation = account.reserve(bytes)?;
+    let body = Body::new(Full::new(Bytes::from(buffer)));
+    Ok((Request::from_parts(head, body), Some(reservation)))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use swarm_api::{ChangeServicesRequest, CreateServiceRequest, ServiceSpec};
+    use swarm_budget::{Budgets, Caller};
+    use tonic::Code;
+
+    use super::*;
+
+    fn framed(message: &[u8]) -> Vec<u8> {
+        [&[0][..], &(message.len() as u32).to_be_bytes()[..], message].concat()
+    }
+
+    /// Sends an operator's `ChangeServices` request, and returns the body that its handler gets.
+    async fn send(body: Vec<u8>) -> Result<Vec<u8>, Code> {
+        let budgets = Budgets::on(tokio::runtime::Handle::current());
+        let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
+        let request = Request::builder().uri("/swarm.v1.Control/ChangeServices");
+        let request = request.body(Body::new(Full::new(Bytes::from(body)))).unwrap();
+        let (request, _) = reserve(&account, request).await.map_err(|status| status.code())?;
+        Ok(read_message(request.into_body()).await.unwrap())
+    }
+
+    #[test]
+    fn every_method_of_the_checked_services_has_a_descriptor() {
+        for call in swarm_api::rpc::all() {
+            let is_checked = SERVICES.contains(&call.service.as_str());
+            assert_eq!(request_fields(&call.path).is_some(), is_checked, "{}", call.path);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_small_request_that_decodes_to_gigabytes_exceeds_the_budget() {
+        let empty_services = [0x12_u8, 0].repeat(1_000_000);
+        assert_eq!(send(framed(&empty_services)).await, Err(Code::ResourceExhausted));
+        // The decoder would read a second message too, and an element that overruns its parent.
+        let second = [framed(&[]), framed(&empty_services)].concat();
+        assert_eq!(send(second).await, Err(Code::InvalidArgument));
+        assert_eq!(send(framed(&[0x12, 2, 0x0a, 2, 0x0a, 0])).await, Err(Code::InvalidArgument));
+    }
+
+    #[tokio::test]
+    async fn a_large_stack_fits_in_the_budget() {
+        let mut spec = ServiceSpec { priority: -1, ..ServiceSpec::default() };
+        let container = spec.task.get_or_insert_default().container.get_or_insert_default();
+        container.env = vec!["A=1".to_owned(); 100];
+        container.mounts = vec![swarm_api::Mount::default(); 20];
+        container.labels.insert("a".into(), "b".into());
+        let service = CreateServiceRequest { spec: Some(spec), registry_auth: None };
+        let request = ChangeServicesRequest { created: vec![service; 500], ..Default::default() };
+        let body = framed(&request.encode_to_vec());
+        assert_eq!(send(body.clone()).await, Ok(body));
+    }
+}
