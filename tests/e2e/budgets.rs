@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
+use futures::future::try_join_all;
 use serde_json::{Map, Value, json};
 use support::docker::Docker;
 use support::{Cluster, Flood, eventually};
@@ -36,8 +37,9 @@ fn a_viewer_s_streams_through_a_follower_use_only_its_own_budget() {
     let follower = if cluster.leader("m1").unwrap() == "m1" { "m2" } else { "m1" };
     let flood = Flood::default();
     let [eve, ann] = ["eve", "ann"].map(|name| flood.client(&cluster, follower, name, "viewer"));
-    let watch = || flood.block_on(async { eve.watch().watch(WatchRequest::default()).await });
-    let streams: Vec<_> = (0..READ_ONLY_REQUESTS).map(|_| watch().unwrap()).collect();
+    let open = || async { eve.watch().watch(WatchRequest::default()).await };
+    let watch = || flood.block_on(open());
+    let streams = flood.block_on(try_join_all((0..READ_ONLY_REQUESTS).map(|_| open()))).unwrap();
     let status = watch().expect_err("one stream too many");
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.message(), "client eve exceeded its budget: at most 512 concurrent requests");
