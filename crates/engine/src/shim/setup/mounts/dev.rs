@@ -28,14 +28,15 @@ const DEFAULT_DEVICES: [(&str, u32, u32); 6] = [
     ("/dev/tty", 5, 0),
 ];
 /// The symlinks in `/dev`, with their targets.
-const SYMLINKS: [(&str, &str); 6] = [
+const SYMLINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),
     ("stderr", "/proc/self/fd/2"),
-    ("core", "/proc/kcore"),
     ("ptmx", "pts/ptmx"),
 ];
+/// The target of `/dev/core`, which exists only if the kernel has this file.
+const KCORE: &str = "/proc/kcore";
 const CONSOLE: &str = "/dev/console";
 /// ID of the group `tty`, which owns terminals in all distributions.
 const TTY_GROUP: u32 = 5;
@@ -113,7 +114,8 @@ fn create_node(root: &Root, source: &Path, target: &Path, facts: &Facts) -> io::
 
 fn create_symlinks(root: &Root) -> io::Result<()> {
     let directory = place::exact_directory(root, Path::new("/dev"))?;
-    for (name, target) in SYMLINKS {
+    let core = place::exact(root, Path::new(KCORE))?.map(|_| ("core", KCORE));
+    for (name, target) in SYMLINKS.into_iter().chain(core) {
         match rustix::fs::symlinkat(target, &directory, name) {
             // A requested device has this name.
             Err(Errno::EXIST) => {}
