@@ -266,3 +266,45 @@ async fn devices_the_console_and_sysctls_are_set_up() {
     assert!(error.contains("kernel.panic") && error.contains("namespace"), "{error}");
     node.clear().await;
 }
+
+#[tokio::test]
+async fn an_image_cannot_move_masks_or_read_only_mounts_out_of_a_bind_mount() {
+    let Some(node) = node().await else { return };
+    let host = node.dir().join("host");
+    for name in ["hidden", "config"] {
+        fs::create_dir_all(host.join(name)).unwrap();
+        fs::write(host.join(name).join("file"), "").unwrap();
+    }
+    // The bind mount on /x is created on /real, where it hides the second symlink.
+    let (rootfs, layer) = node.new_layer("hostile");
+    fs::create_dir(layer.join("real")).unwrap();
+    symlink("/real/link", layer.join("x")).unwrap();
+    symlink("/real", layer.join("real/link")).unwrap();
+    let (source, propagation) = (host.join("config"), Propagation::Rprivate);
+    let kind = MountKind::Bind { source, read_only: true, propagation, recursive: true };
+    let spec = ContainerSpec {
+        mounts: vec![bind(&host, "/x"), Mount { target: "/x/config".into(), kind }],
+        hidden: vec![host.join("hidden")],
+        ..sh("touch /real/config/new 2>/dev/null; find /real -type f")
+    };
+    let container = node.engine.create_on(spec, rootfs).await.unwrap();
+    node.engine.start(&container.id).await.unwrap();
+    node.wait(&container).await;
+    assert_eq!(node.output(&container).await, "/real/config/file\n");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn devices_of_the_host_can_be_bind_mounted_over_the_default_ones() {
+    let Some(node) = node().await else { return };
+    let mounts = vec![bind(Path::new("/dev/urandom"), "/dev/random")];
+    let spec = ContainerSpec { mounts, ..sh("stat -c %t:%T /dev/random") };
+    assert_eq!(node.finish(spec).await.1, "1:9\n");
+    // The device rules still apply.
+    let line = "[ -c /dev/kmsg ] && echo listed; (true < /dev/kmsg) 2>/dev/null || echo denied";
+    for tty in [false, true] {
+        let spec = ContainerSpec { mounts: vec![bind(Path::new("/dev"), "/dev")], tty, ..sh(line) };
+        assert_eq!(node.finish(spec).await.1.replace('\r', ""), "listed\ndenied\n");
+    }
+    node.clear().await;
+}

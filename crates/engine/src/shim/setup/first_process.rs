@@ -107,7 +107,10 @@ impl FirstProcess<'_> {
     fn open_streams(&self) -> Result<(), Failure> {
         if let Some(size) = self.plan.terminal {
             terminal::begin(size, self.plan.on_host(self.user.uid))?;
-            dev::bind_console().map_err(|e| failure(format!("mount /dev/console: {e}")))?;
+            // In a bind mount of the host's /dev, this mount could propagate to the host's console.
+            if self.plan.mounts.iter().all(|mount| mount.target() != Path::new("/dev")) {
+                dev::bind_console().map_err(|e| failure(format!("mount /dev/console: {e}")))?;
+            }
         } else if StandardStreams::of(self.plan) == StandardStreams::Output {
             File::open("/dev/null")
                 .and_then(|null| Ok(dup2_stdin(null)?))

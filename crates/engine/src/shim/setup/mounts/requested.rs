@@ -2,7 +2,7 @@
 //! files in `/etc`.
 //!
 //! Symlinks in a target are followed within the container, including those in earlier mounts. [`place::check_target`] is applied
-//! to the file descriptor that the mount is attached to.
+//! to the file descriptor that the mount is attached to. A mount requested below another one is always created inside that one.
 
 use std::fs;
 use std::io;
@@ -39,6 +39,8 @@ struct Mount {
     source: Source,
     /// Whether the mount is skipped if its target is not allowed or cannot be created.
     optional: bool,
+    /// Whether the target may be `/dev` or a default device; see [`binds_host_devices`].
+    binds_host_devices: bool,
 }
 
 enum Source {
@@ -61,16 +63,42 @@ enum Source {
     Mask,
 }
 
-/// An attached bind mount whose submounts propagate to the host.
-struct SharedMount {
+/// The requested and the actual location of an attached mount.
+#[derive(Clone)]
+struct Location {
     requested: PathBuf,
     resolved: PathBuf,
 }
 
+/// The attached mounts that affect the following ones.
+#[derive(Default)]
+struct Attached {
+    /// The mounts above the current target, outermost first.
+    parents: Vec<Location>,
+    /// The bind mounts whose submounts propagate to the host.
+    shared: Vec<Location>,
+}
+
+impl Attached {
+    /// Returns `target` relative to the actual location of its parent mount. Targets must be passed in sorted order.
+    ///
+    /// The parent can hide a symlink that its own target was resolved through. Resolving that path again would let an image move
+    /// masks and read-only mounts away from the files that they protect.
+    fn rebase(&mut self, target: &Path) -> PathBuf {
+        while let Some(parent) = self.parents.last() {
+            if let Ok(relative) = target.strip_prefix(&parent.requested) {
+                return parent.resolved.join(relative);
+            }
+            self.parents.pop();
+        }
+        target.to_owned()
+    }
+}
+
 /// Creates all requested mounts.
 pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), String> {
-    let mut shared = Vec::new();
-    mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut shared))
+    let mut attached = Attached::default();
+    mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut attached))
 }
 
 /// Lists all mounts, parents before children, so that none hides another.
@@ -84,7 +112,7 @@ fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
         let attributes = Attributes { flags, private: true, user_namespace: users };
         let source = Source::Tree { path, recursive: false, attributes };
         let what = format!("the container's {name}");
-        Ok(Mount { target: target.into(), what, source, optional: true })
+        Ok(Mount { target: target.into(), what, source, optional: true, binds_host_devices: false })
     });
     let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
         let flags = libc::MOUNT_ATTR_RDONLY | DATA_ONLY_ATTRIBUTES;
@@ -92,7 +120,7 @@ fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
         let attributes = Attributes { flags, private: true, user_namespace: None };
         let source = Source::Tree { path, recursive: false, attributes };
         let what = "a secret or config".to_owned();
-        Ok(Mount { target, what, source, optional: false })
+        Ok(Mount { target, what, source, optional: false, binds_host_devices: false })
     });
     let planned = plan.mounts.iter().map(|mount| Mount::planned(plan, mount, users, shared));
     let covers = plan.covers.iter().map(|cover| Ok(Mount::cover(cover)));
@@ -138,29 +166,39 @@ impl Mount {
                 ("a tmpfs".to_owned(), source)
             }
         };
-        Ok(Self { target, what, source, optional: false })
+        let binds_host_devices = binds_host_devices(mount);
+        Ok(Self { target, what, source, optional: false, binds_host_devices })
     }
 
     fn cover(cover: &Cover) -> Self {
         let what = "a mask".to_owned();
-        Self { target: cover.target.clone(), what, source: Source::Mask, optional: false }
+        Self {
+            target: cover.target.clone(),
+            what,
+            source: Source::Mask,
+            optional: false,
+            binds_host_devices: false,
+        }
     }
 
     fn error(&self, reason: &str) -> String {
         format!("cannot mount {} on {}: {reason}", self.what, self.target.display())
     }
 
-    fn attach(&self, root: &Root, shared: &mut Vec<SharedMount>) -> Result<(), String> {
-        let found = match self.open_target(root, shared) {
+    fn attach(&self, root: &Root, attached: &mut Attached) -> Result<(), String> {
+        let target = attached.rebase(&self.target);
+        let found = match self.open_target(root, &target, &attached.shared) {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(()),
             Err(_) if self.optional => return Ok(()),
             Err(reason) => return Err(self.error(&reason)),
         };
+        let location =
+            Location { requested: self.target.clone(), resolved: place::of(root, &found)? };
         if matches!(self.source, Source::Shared { .. }) {
-            let resolved = place::of(root, &found)?;
-            shared.push(SharedMount { requested: self.target.clone(), resolved });
+            attached.shared.push(location.clone());
         }
+        attached.parents.push(location);
         let mismatch = match (self.source.is_directory(), place::is_directory(&found)) {
             (Some(false), true) => "directory",
             (Some(true), false) => "file",
@@ -170,8 +208,13 @@ impl Mount {
     }
 
     /// Opens the mount point, and creates it if it is missing. Returns `None` if there is nothing to mask.
-    fn open_target(&self, root: &Root, shared: &[SharedMount]) -> Result<Option<OwnedFd>, String> {
-        let target = place::landing(root, &self.target)?;
+    fn open_target(
+        &self,
+        root: &Root,
+        target: &Path,
+        shared: &[Location],
+    ) -> Result<Option<OwnedFd>, String> {
+        let target = place::landing(root, target)?;
         self.check(&target, shared)?;
         let found = match (root.resolve(&target), self.source.is_directory()) {
             (Ok(found), _) => found.into(),
@@ -186,15 +229,26 @@ impl Mount {
 
     /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount, from where it would propagate to
     /// the host.
-    fn check(&self, resolved: &Path, shared: &[SharedMount]) -> Result<(), String> {
-        place::check_target(resolved)?;
-        let redirected = |mount: &&SharedMount| {
+    fn check(&self, resolved: &Path, shared: &[Location]) -> Result<(), String> {
+        if !(self.binds_host_devices && resolved == self.target) {
+            place::check_target(resolved)?;
+        }
+        let redirected = |mount: &&Location| {
             resolved.starts_with(&mount.resolved) && !self.target.starts_with(&mount.requested)
         };
         shared.iter().find(redirected).map_or(Ok(()), |mount| {
             Err(format!("the target resolves into the shared mount {}", mount.requested.display()))
         })
     }
+}
+
+/// Returns whether this is a bind mount such as `/dev:/dev` or `/dev/urandom:/dev/random`. Neither images nor operators can
+/// request one.
+fn binds_host_devices(mount: &PlanMount) -> bool {
+    let PlanMount::Bind { source, target, .. } = mount else { return false };
+    let dev = Path::new("/dev");
+    [source, target].iter().all(|path| path.as_path() == dev)
+        || [source, target].iter().all(|path| path.parent() == Some(dev))
 }
 
 /// Maps the `uid` and `gid` options from container IDs to host IDs.
