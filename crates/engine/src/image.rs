@@ -67,6 +67,7 @@ pub use self::config::{Empty, Healthcheck, History, ImageConfig};
 pub use self::distribution::Distribution;
 pub use self::error::{ImageError, Result};
 pub use self::folder::{Folder, is_archive};
+pub use self::json::MAX_JSON;
 pub use self::list::Listed;
 pub use self::making::{Held, Parts};
 pub use self::manifest::{Image, Layer, Platform};

@@ -6,7 +6,7 @@ use super::error::{ImageError, Result};
 use crate::excerpt::excerpt;
 
 /// Most bytes of a manifest, index or configuration that are read into memory.
-pub(super) const MAX_JSON: u64 = 8 << 20;
+pub const MAX_JSON: u64 = 8 << 20;
 
 pub(super) fn json<T: for<'de> Deserialize<'de>>(bytes: &[u8], what: &str) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|error| {

@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{Stream, TryStreamExt};
 use swarm_api::peer_client::PeerClient;
 use swarm_api::{BlobChunk, FetchBlobRequest, FindImageRequest};
-use swarm_engine::image::{Image, ImageStore, PullProgress, PullStep};
+use swarm_engine::image::{Image, ImageStore, MAX_JSON, PullProgress, PullStep};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 use tonic::transport::Channel;
@@ -64,7 +65,7 @@ impl Transfer<'_> {
             Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
             None => HashSet::new(),
         };
-        let mut needed = vec![(root.to_owned(), 0)];
+        let mut needed = vec![(root.to_owned(), None)];
         for _ in 0..ROUNDS_MAX {
             for (digest, size) in needed {
                 let may_reuse = self.wanted.restriction.is_none() || complete.contains(&digest);
@@ -73,7 +74,8 @@ impl Transfer<'_> {
                 }
                 complete.insert(digest);
             }
-            needed = self.images.manifest_blobs(root).await?;
+            let blobs = self.images.manifest_blobs(root).await?;
+            needed = blobs.into_iter().map(|(digest, size)| (digest, Some(size))).collect();
             needed.retain(|(digest, _)| !complete.contains(digest));
             if needed.is_empty() {
                 return Ok(());
@@ -82,8 +84,8 @@ impl Transfer<'_> {
         Err("its manifest is nested too deeply".into())
     }
 
-    /// Fetches a blob. `total` is its expected size in bytes, for progress reports.
-    async fn fetch_blob(&mut self, digest: &str, total: u64) -> Result<(), TransferError> {
+    /// Fetches a blob. `size` is its declared size in bytes; `None` for the root manifest or index.
+    async fn fetch_blob(&mut self, digest: &str, size: Option<u64>) -> Result<(), TransferError> {
         let request = FetchBlobRequest {
             digest: digest.to_owned(),
             reference: self.wanted.reference.to_owned(),
@@ -97,7 +99,8 @@ impl Transfer<'_> {
         };
         let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
         let chunks = self.pace.keep(chunks.map_err(io::Error::other));
-        let mut stored = pin!(self.images.put_blob(digest, StreamReader::new(chunks)));
+        let mut stored = pin!(self.images.put_blob(digest, bounded(chunks, size)));
+        let total = size.unwrap_or(0);
         loop {
             if let Ok(stored) = timeout(REPORT_INTERVAL, stored.as_mut()).await {
                 return Ok(stored?);
@@ -105,6 +108,36 @@ impl Transfer<'_> {
             let (digest, current) = (digest.to_owned(), received.load(Ordering::Relaxed));
             let step = PullStep::Downloading;
             self.progress.note(&PullProgress { digest, step, current, total });
+        }
+    }
+}
+
+/// Truncates a blob that is larger than declared. The digest is verified only at the end, so any worker could otherwise block a
+/// fetch for hours and fill the disk.
+fn bounded(
+    chunks: impl Stream<Item = io::Result<Bytes>> + Unpin,
+    size: Option<u64>,
+) -> impl AsyncRead + Unpin {
+    let limit = match size {
+        // Some manifests declare no sizes.
+        Some(0) => u64::MAX,
+        size => size.unwrap_or(0).max(MAX_JSON),
+    };
+    StreamReader::new(chunks).take(limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_oversized_blob_is_truncated_to_its_declared_size() {
+        static CHUNK: [u8; 1 << 16] = [0; 1 << 16];
+        for (size, expected) in [(None, MAX_JSON), (Some(MAX_JSON + 1), MAX_JSON + 1)] {
+            let chunks = (0..1024).map(|_| Ok(Bytes::from_static(&CHUNK)));
+            let mut blob = bounded(futures::stream::iter(chunks), size);
+            let received = tokio::io::copy(&mut blob, &mut tokio::io::sink()).await.unwrap();
+            assert_eq!(received, expected);
         }
     }
 }
