@@ -179,3 +179,17 @@ fn docker_runs_commands_in_the_containers_of_a_node() {
     let ended = Outcome::from_output("docker attach".into(), attached.wait_with_output().unwrap());
     assert_eq!((ended.code, &*ended.stderr), (Some(3), "err\n"));
 }
+
+#[test]
+fn a_followed_symlink_does_not_choose_the_name_of_the_copy() {
+    let cluster = cluster();
+    let line = "mkdir /e; touch /.profile /e/key; ln -s /.profile /file; ln -s /e/. /directory";
+    cluster.ctl("m1", &["exec", "s.1", "sh", "-c", line]).ok();
+    let dir = tempfile::tempdir().expect("a directory");
+    for source in ["s.1:/file", "s.1:/directory"] {
+        cluster.ctl("m1", &["cp", "-L", source, &dir.path().display().to_string()]).ok();
+    }
+    let exists =
+        ["file", "directory/key", ".profile", "key"].map(|it| dir.path().join(it).exists());
+    assert_eq!(exists, [true, true, false, false]);
+}

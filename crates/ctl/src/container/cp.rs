@@ -75,16 +75,16 @@ impl CpFlags {
             }
             (Place::In(name, path), Place::Here(folder)) => {
                 let container = container(name).await?;
-                let path = container.source(path, self.follow_link).await?;
-                container.get(&path, folder).await
+                let source = container.source(path, self.follow_link).await?;
+                container.get(&source, path, folder).await
             }
             (Place::Here(_), Place::Here(_)) => {
                 bail!("name a container on one side, such as web.1:/etc/hosts")
             }
-            (Place::In(from, path), Place::In(to, folder)) => {
+            (Place::In(from, requested), Place::In(to, folder)) => {
                 let (from, to) = (container(from).await?, container(to).await?);
-                let path = from.source(path, self.follow_link).await?;
-                let target = Target::of(&path, folder, to.is_folder(folder).await?)?;
+                let path = from.source(requested, self.follow_link).await?;
+                let target = Target::of(requested, folder, to.is_folder(folder).await?)?;
                 if from.found.id == to.found.id && target.is_within(&path) {
                     bail!("cannot copy {} into itself", self.source);
                 }
@@ -142,17 +142,19 @@ impl Container {
         packing.await?.with_context(|| path.to_owned())
     }
 
-    /// Copies a path of the container to this host.
-    async fn get(&self, path: &str, dest: &str) -> Result<()> {
+    /// Copies a path of the container to this host. The copy is named after `requested`, the user's argument: with `-L`, the
+    /// container chooses `path`, and could otherwise overwrite any file below the destination.
+    async fn get(&self, path: &str, requested: &str, dest: &str) -> Result<()> {
         if dest == STREAM {
-            let mut archive = self.read(path, &name_of(path)).await?.into_body().into_data_stream();
+            let mut archive =
+                self.read(path, &name_of(requested)).await?.into_body().into_data_stream();
             while let Some(piece) = archive.next().await {
                 output::raw(&piece.context("the connection to the container was lost")?)?;
             }
             return Ok(());
         }
         let is_folder = fs::metadata(dest).ok().map(|found| found.is_dir());
-        let target = Target::of(path, dest, is_folder)?;
+        let target = Target::of(requested, dest, is_folder)?;
         if !Path::new(&target.folder).is_dir() {
             bail!("there is no folder {}", target.folder);
         }
