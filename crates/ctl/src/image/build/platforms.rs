@@ -2,13 +2,14 @@
 //! which needs an emulator for commands. Then they get one name.
 
 use anyhow::{Result, bail};
+use serde::Deserialize;
 use swarm_api::constraint::architecture;
-use swarm_api::{JoinImagesRequest, ListNodesRequest, ListedImage, Node};
+use swarm_api::{JoinImagesRequest, ListNodesRequest, ListedImage, Node, NodeRole};
 
 use super::BuildFlags;
 use crate::client::{Client, ask, local};
-use crate::engine::Engine;
 use crate::engine::steps::Show;
+use crate::engine::{Engine, path};
 use crate::image::{copy, tag};
 use crate::output;
 
@@ -40,8 +41,12 @@ pub async fn build(
         }
         let engine = Engine::of(client, node.map(|node| node.id.as_str()));
         let image = flags.build_on(&engine, platform, &[], show).await?;
-        if node.is_some() && !copy(&engine, &here, &image, false).await? {
-            bail!("the image for {platform} was removed before it could be fetched");
+        if let Some(node) = node {
+            if !copy(&engine, &here, &image, false).await? {
+                bail!("the image for {platform} was removed before it could be fetched");
+            }
+            let inspected = here.get(path(&["images", &image, "json"], &[])).await?;
+            check_platform(&serde_json::from_value(inspected)?, platform, node.hostname())?;
         }
         images.push(ListedImage { image, ..ListedImage::default() });
     }
@@ -53,18 +58,42 @@ pub async fn build(
     Ok(joined.digest)
 }
 
-/// The node to build on if it is not the connected one.
+/// The platform in the response to `image inspect`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ImagePlatform {
+    os: String,
+    architecture: String,
+}
+
+/// Rejects an image for another platform than the node was asked to build. It would replace that platform's image in the index.
+fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<()> {
+    if !is_platform(platform, &image.os, &image.architecture) {
+        let actual = format!("{}/{}", image.os, image.architecture);
+        bail!("node {node} returned an image for {actual:?} instead of {platform}");
+    }
+    Ok(())
+}
+
+/// Returns whether `platform` (`OS/ARCHITECTURE[/VARIANT]`) has this OS and architecture.
+fn is_platform(platform: &str, os: &str, kind: &str) -> bool {
+    let mut parts = platform.split('/');
+    parts.next() == Some(os) && parts.next().map(architecture) == Some(architecture(kind))
+}
+
+/// The node to build on if it is not the connected one. Managers are preferred, because that node receives the build's context
+/// and secrets, and determines the image.
 fn node_for<'n>(nodes: &'n [Node], platform: &str, own: &str) -> Option<&'n Node> {
     let is_of_kind = |node: &&Node| {
         let described = node.description.as_ref().and_then(|it| it.platform.as_ref());
-        let known = described.map(|it| format!("{}/{}", it.os, architecture(&it.architecture)));
-        let mut parts = platform.splitn(3, '/');
-        let wanted = parts.next().zip(parts.next());
-        known.is_some() && known == wanted.map(|(os, kind)| format!("{os}/{}", architecture(kind)))
+        described.is_some_and(|it| is_platform(platform, &it.os, &it.architecture))
     };
     let found: Vec<&Node> =
         nodes.iter().filter(|node| node.is_ready()).filter(is_of_kind).collect();
-    if found.iter().any(|node| node.id == own) { None } else { found.first().copied() }
+    if found.iter().any(|node| node.id == own) {
+        return None;
+    }
+    found.into_iter().min_by_key(|node| node.role() != NodeRole::Manager)
 }
 
 #[cfg(test)]
@@ -72,6 +101,14 @@ mod tests {
     use swarm_api::{NodeDescription, NodeState, NodeStatus, Platform};
 
     use super::*;
+
+    #[test]
+    fn a_node_cannot_return_an_image_for_another_platform() {
+        let image = ImagePlatform { os: "linux".into(), architecture: "arm64".into() };
+        assert!(check_platform(&image, "linux/arm64/v8", "w1").is_ok());
+        assert!(check_platform(&image, "linux/aarch64", "w1").is_ok());
+        assert!(check_platform(&image, "linux/amd64", "w1").is_err());
+    }
 
     #[test]
     fn an_image_is_built_on_a_node_of_its_kind_and_best_on_this_one() {
