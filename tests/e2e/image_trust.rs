@@ -94,6 +94,41 @@ impl<'a> Worker<'a> {
     }
 }
 
+/// A remote client with the operator role.
+struct Operator {
+    host: String,
+    home: TempDir,
+}
+
+impl Operator {
+    fn new(cluster: &Cluster, name: &str, flags: &str) -> Self {
+        let home = TempDir::new().unwrap();
+        let flags = format!("{flags} --output {}/certificates", home.path().display());
+        ctl(cluster, "m1", &format!("client create --role operator {flags} {name}")).ok();
+        let operator = Self { host: format!("tcp://{}:2376", cluster.address("m1")), home };
+        eventually("the operator is served", || {
+            let outcome = operator.ctl("service ls");
+            if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+        });
+        operator
+    }
+
+    fn ctl(&self, line: &str) -> Outcome {
+        let mut command = Command::new(binary("swarmctl"));
+        command.env("SWARM_CERT_PATH", self.home.path().join("certificates"));
+        command.env("SWARM_CONFIG", self.home.path());
+        Outcome::of(command.args(["--host", &self.host]).args(line.split(' ')))
+    }
+
+    /// Creates the service `shop_NAME`, whose task on `node` prints the file `/name`.
+    fn create(&self, name: &str, node: &str, image: &str) -> Outcome {
+        self.ctl(&format!(
+            "service create -d --label com.docker.stack.namespace=shop --name shop_{name} \
+             --restart-condition none --constraint node.hostname=={node} {image} cat /name"
+        ))
+    }
+}
+
 #[test]
 fn reference_with_a_digest_creates_no_tag_by_peer_fetch_or_pull() {
     let cluster = Cluster::new(1, 1);
@@ -193,44 +228,28 @@ fn operator_runs_only_images_of_allowed_repositories() {
     build(&cluster, "base/java:1");
     let registry = Registry::start(&cluster, "m1").expect("docker-registry is installed");
     let public = registry.push(&busybox(), "public", "1");
-    let home = TempDir::new().unwrap();
-    let certificates = home.path().join("ci");
-    let flags = format!("--stack shop --image base/* --output {}", certificates.display());
-    ctl(&cluster, "m1", &format!("client create --role operator {flags} ci")).ok();
-    let operator = |line: &str| {
-        let mut command = Command::new(binary("swarmctl"));
-        command.args(["--host", &format!("tcp://{}:2376", cluster.address("m1"))]);
-        command.env("SWARM_CERT_PATH", &certificates).env("SWARM_CONFIG", home.path());
-        Outcome::of(command.args(line.split(' ')))
-    };
-    eventually("the operator is served", || {
-        let outcome = operator("service ls");
-        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
-    });
-    let create = |name: &str, node: &str, image: &str| {
-        operator(&format!(
-            "service create -d --label com.docker.stack.namespace=shop --name shop_{name} \
-             --restart-condition none --constraint node.hostname=={node} {image} cat /name"
-        ))
-    };
+    let operator = Operator::new(&cluster, "ci", "--stack shop");
 
     let digest = digest_of(&cluster, "bank/private:1");
     let disguised = [format!("shop/web:1@{digest}"), format!("{public}@{digest}")];
     let attacks = ["bank/private:1", &disguised[0], &disguised[1], &private_id];
     for (index, image) in attacks.into_iter().enumerate() {
-        let error = create("resolved", "m1", image).refused();
+        let error = operator.create("resolved", "m1", image).refused();
         assert!(error.contains("operators are not allowed to use"), "{error}");
         // m1 has the image in its cache, and w1 would fetch it from there.
         for node in ["m1", "w1"] {
-            create(&format!("{node}{index}"), node, &format!("--no-resolve-image {image}")).ok();
+            operator
+                .create(&format!("{node}{index}"), node, &format!("--no-resolve-image {image}"))
+                .ok();
         }
     }
-    for (name, image) in [("own", "shop/web:1"), ("granted", "--no-resolve-image base/java:1")] {
-        create(name, "w1", image).ok();
-        cluster.wait_logged("m1", &format!("shop_{name}"), image.rsplit(' ').next().unwrap());
-    }
+    operator.create("own", "w1", "shop/web:1").ok();
+    let granted = Operator::new(&cluster, "granted", "--stack shop --image base/*");
+    granted.create("granted", "w1", "--no-resolve-image base/java:1").ok();
+    cluster.wait_logged("m1", "shop_own", "shop/web:1");
+    cluster.wait_logged("m1", "shop_granted", "base/java:1");
     ctl(&cluster, "w1", "image inspect base/java:1").refused();
-    create("public", "m1", &public).ok();
+    operator.create("public", "m1", &public).ok();
     cluster.wait_logged("m1", "shop_public", "No such file");
     for index in 0..attacks.len() {
         for node in ["m1", "w1"] {
