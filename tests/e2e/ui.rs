@@ -160,6 +160,27 @@ fn deploying_needs_the_page_key_and_cannot_read_local_files_or_variables() {
 }
 
 #[test]
+fn a_compose_file_that_expands_to_gigabytes_hits_the_memory_limit() {
+    let cluster = Cluster::new(1, 0);
+    let page = Page::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    // Each mount gets a copy of the volume's label.
+    let mounts: Vec<String> = (0..1500).map(|index| format!("'v:/{index}'")).collect();
+    let service = format!("services: {{web: {{image: i, volumes: [{}]}}}}", mounts.join(","));
+    let volume = format!("volumes: {{v: {{labels: {{a: {}}}}}}}", "x".repeat(1 << 20));
+    let body = format!("stack=shop&step=plan&file={service}%0A{volume}").replace(' ', "+");
+    let headers = [
+        &format!("Origin: http://{}", page.host),
+        &format!("X-Swarm-Page: {}", page.page_key),
+        "Content-Type: application/x-www-form-urlencoded",
+    ];
+    let mut response = String::new();
+    page.send("POST", "/deploy", &headers, &body)
+        .read_to_string(&mut response)
+        .expect("a response");
+    assert!(response.contains("its limits are 1024 MiB of memory"), "{response}");
+}
+
+#[test]
 fn the_login_link_reaches_the_browser_in_a_private_file() {
     let cluster = Cluster::new(1, 0);
     let home = TempDir::new().expect("a directory");
