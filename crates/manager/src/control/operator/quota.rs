@@ -17,6 +17,10 @@ use crate::error::ApiError;
 /// The key of the shared quota, and of the default for all stacks.
 const SHARED: &str = "";
 
+/// Maximum address space of the subnets that operators choose within one quota, in blocks of 256 addresses. Automatic
+/// allocation avoids these subnets, so they could otherwise use up the address pool of all stacks.
+const MAX_SUBNET_BLOCKS: u64 = 2048;
+
 /// Usage by quota key.
 type Totals<'a> = BTreeMap<&'a str, Usage>;
 
@@ -84,6 +88,7 @@ impl<'a> Quotas<'a> {
 /// Rejects a transaction that raises a stack's usage above its quota.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     let quotas = Quotas::of(tx.view());
+    check_subnets(&quotas, tx)?;
     let mut written = (Totals::new(), Totals::new());
     quotas.add_written::<Service>(tx, &mut written);
     quotas.add_written::<Network>(tx, &mut written);
@@ -117,6 +122,36 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
         }
     }
     Ok(())
+}
+
+/// Rejects a network whose subnets raise the address space of its quota above [`MAX_SUBNET_BLOCKS`].
+fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> {
+    for (before, after) in tx.written::<Network>() {
+        let Some(after) = after else { continue };
+        let key = quotas.key(stack_of(after));
+        let has_key = |network: &&Network| quotas.key(stack_of(*network)) == key;
+        if subnet_blocks(after) <= before.filter(has_key).map_or(0, subnet_blocks) {
+            continue;
+        }
+        let total: u64 = tx.view().all::<Network>().filter(has_key).map(subnet_blocks).sum();
+        if total > MAX_SUBNET_BLOCKS {
+            return Err(ApiError::Denied(format!(
+                "{} would be exceeded: subnets of {total} /24 blocks, limit {MAX_SUBNET_BLOCKS}; \
+                 use smaller subnets, or ask an admin to create the network",
+                describe(key)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of /24 blocks that the explicit subnets of a network occupy. Admin-only networks do not count.
+fn subnet_blocks(network: &Network) -> u64 {
+    if network.spec.as_ref().and_then(grant::of_network).is_some() {
+        return 0;
+    }
+    let subnets = network.asked_subnets();
+    subnets.iter().map(|subnet| 1_u64 << 24_u8.saturating_sub(subnet.prefix_len())).sum()
 }
 
 fn describe(key: &str) -> String {

@@ -190,3 +190,18 @@ async fn the_work_of_one_transaction_is_bounded() {
     let error = change(Vec::new(), vec![UpdateServiceRequest::default(); 2001]).await.unwrap_err();
     assert!(error.contains("at most 2000"), "{error}");
 }
+
+#[tokio::test]
+async fn explicit_subnets_cannot_use_up_the_address_pool() {
+    let (root, ci) = contexts(&["shop"]).await;
+    let request = |name: &str, numbers: std::ops::Range<u8>| {
+        let config =
+            |number| IpamConfig { subnet: format!("10.{number}.0.0/16"), ..Default::default() };
+        let (annotations, ipam) = (of_stack(name, "shop"), numbers.map(config).collect());
+        CreateNetworkRequest { spec: Some(NetworkSpec { annotations, ipam, ..Default::default() }) }
+    };
+    network::create(&ci, request("shop_a", 1..9)).await.unwrap();
+    let denied = network::create(&ci, request("shop_b", 9..10)).await;
+    assert_exceeds(denied.map_err(|error| error.to_string()), "subnets");
+    network::create(&root, request("shop_b", 9..10)).await.unwrap();
+}
