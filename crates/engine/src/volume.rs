@@ -214,7 +214,11 @@ impl VolumeStore {
                         .into(),
                 ));
             }
-            Some(known) => Volume { options, ..known },
+            Some(mut known) => {
+                // The new labels may restrict access to the new device.
+                known.labels.extend(labels);
+                Volume { options, ..known }
+            }
             None => Volume {
                 name: name.to_owned(),
                 labels,

@@ -90,3 +90,23 @@ fn an_operators_service_gets_a_user_namespace_and_a_quota() {
         if audit.contains("quota shop") { Ok(()) } else { Err(audit) }
     });
 }
+
+#[test]
+fn removing_a_service_does_not_release_its_host_directory_volume() {
+    let outside = with_operator(0);
+    let cluster = &outside.cluster;
+    let directory = outside.home.path().join("host");
+    std::fs::create_dir(&directory).expect("a directory");
+    let options = "volume-opt=type=none,volume-opt=o=bind,volume-opt=device";
+    let mount = format!("--label {STACK} --mount source=shop_host,target=/host");
+    cluster.sleepers("shop_files", &format!("{mount},{options}={}", directory.display()));
+    cluster.wait_running("m1", "shop_files", 1);
+    outside.ctl("ops", "service rm shop_files").ok();
+    let create = format!("service create -d {mount} --name shop_thief busybox touch /host/marker");
+    outside.ctl("ops", &create).ok();
+    eventually("the task is rejected", || {
+        let tasks = cluster.ctl("m1", &["service", "ps", "--no-trunc", "shop_thief"]).ok();
+        if tasks.contains("mounting it requires an admin") { Ok(()) } else { Err(tasks) }
+    });
+    assert!(!directory.join("marker").exists());
+}

@@ -3,6 +3,7 @@
 //! A container is found again by its name (`service.slot.taskid`), so each method may be repeated after a restart.
 
 mod create;
+mod device_volumes;
 mod docker_sockets;
 mod error;
 mod files;

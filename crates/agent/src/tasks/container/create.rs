@@ -7,7 +7,7 @@ use swarm_engine::EngineError;
 use swarm_engine::image::ImageError;
 use swarm_engine::spec::NetworkMode;
 
-use super::{ContainerController, fatal, spec};
+use super::{ContainerController, device_volumes, fatal, spec};
 use crate::tasks::controller::StepError;
 
 /// Why a container could not be created.
@@ -63,6 +63,7 @@ impl ContainerController {
             spec::container(&self.task, &set, &context, &host_names.known()).map_err(fatal)?;
         image.clone_into(&mut spec.image);
         self.node.docker_sockets.mount(&self.task, &mut spec).map_err(fatal)?;
+        device_volumes::protect(&self.node.engine, &self.task, &mut spec).await.map_err(fatal)?;
         let node = &self.node.facts.data_path_addr;
         spec.hosts = spec::hosts(self.container_spec()?, node).map_err(fatal)?;
         spec.address = self.own_address(&network).await;

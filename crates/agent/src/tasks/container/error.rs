@@ -20,6 +20,9 @@ pub enum SpecError {
     /// The task mounts a socket of the daemon that gives everything, and may not have that.
     #[error("it mounts {0}, which only a service with --docker-socket full may have")]
     NoDaemonSocket(PathBuf),
+    /// An operator's task mounts a volume that an admin's service created with a device or network share.
+    #[error("volume {0} has a device or network share: mounting it requires an admin")]
+    AdminOnlyVolume(String),
     #[error("invalid {what} \"{value}\"")]
     Invalid { what: &'static str, value: String },
 }

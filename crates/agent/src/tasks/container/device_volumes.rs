@@ -1,0 +1,48 @@
+//! Keeps a volume with a device or network share from operators after the service that defined it is removed.
+//!
+//! The managers see volume options only in specs, but the volume keeps them, and any later task could mount it by name. The node
+//! therefore labels such a volume when a task creates it, and denies it to the tasks that operators define.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Task, grant};
+use swarm_engine::Engine;
+use swarm_engine::spec::{ContainerSpec, MountKind};
+
+use super::error::SpecError;
+
+/// Marks a volume that only services defined by admins may mount.
+const ADMIN_ONLY_LABEL: &str = "swarm.admin-only";
+
+/// Labels the volumes that `spec` would create with a device.
+///
+/// # Errors
+/// If an operator defined the task, and it mounts a labelled volume.
+pub async fn protect(
+    engine: &Engine,
+    task: &Task,
+    spec: &mut ContainerSpec,
+) -> Result<(), SpecError> {
+    // Operators cannot redefine a service with host access.
+    let is_by_operator =
+        task.dns_scoped && task.spec.as_deref().and_then(grant::host_access).is_none();
+    for mount in &mut spec.mounts {
+        let MountKind::Volume { name, labels, options, .. } = &mut mount.kind else { continue };
+        if has_device(options) {
+            labels.insert(ADMIN_ONLY_LABEL.to_owned(), "true".to_owned());
+        }
+        if !is_by_operator || name.is_empty() {
+            continue;
+        }
+        // The engine reports a volume that cannot be read when it mounts it.
+        let Ok(volume) = engine.volumes().get(name.as_str()).await else { continue };
+        if volume.labels.contains_key(ADMIN_ONLY_LABEL) {
+            return Err(SpecError::AdminOnlyVolume(volume.name));
+        }
+    }
+    Ok(())
+}
+
+fn has_device(options: &BTreeMap<String, String>) -> bool {
+    !options.is_empty() && options.get("type").is_none_or(|kind| kind != "tmpfs")
+}
