@@ -72,6 +72,8 @@ const READ_ONLY_ROUTES: &[&str] = &[
     "/nodes",
     "/nodes/*",
     "/plugins",
+    // `docker inspect NAME` tries plugins before secrets and configs, and stops at a denial.
+    "/plugins/**/json",
     "/secrets",
     "/secrets/*",
     "/services",
@@ -131,6 +133,16 @@ mod tests {
         for path in ["/commit", "/images/create", "/images/load", "/images/prune", "/images/x/tag"]
         {
             assert!(!shows(&Method::POST, path), "{path}");
+        }
+    }
+
+    #[test]
+    fn every_lookup_of_docker_inspect_is_allowed() {
+        for kind in ["containers", "images", "plugins"] {
+            assert!(shows(&Method::GET, &format!("/{kind}/web/json")), "{kind}");
+        }
+        for kind in ["configs", "networks", "nodes", "secrets", "services", "tasks", "volumes"] {
+            assert!(shows(&Method::GET, &format!("/{kind}/web")), "{kind}");
         }
     }
 
