@@ -149,6 +149,7 @@ async fn an_operator_s_containers_get_nothing_of_their_nodes() {
     let mount = |text: &str| vec![mount::parse_csv(text).unwrap()];
     let volume = |kind: &str, how: &str| {
         let mut mounts = mount("source=net,dst=/d,volume-opt=type=nfs,volume-opt=device=/");
+        mounts[0].source.clear();
         mounts[0].volume_driver_opts.insert("type".into(), kind.into());
         mounts[0].volume_driver_opts.insert("o".into(), how.into());
         mounts
