@@ -12,7 +12,7 @@ use swarm_client::ask;
 use tonic::Code;
 
 /// Concurrent requests of a viewer or a user of the read-only socket.
-const READ_ONLY_REQUESTS: usize = 512;
+const READ_ONLY_REQUESTS: usize = 256;
 
 #[test]
 fn incomplete_anonymous_requests_take_little_memory_and_a_join_succeeds() {
@@ -42,7 +42,7 @@ fn a_viewer_s_streams_through_a_follower_use_only_its_own_budget() {
     let streams = flood.block_on(try_join_all((0..READ_ONLY_REQUESTS).map(|_| open()))).unwrap();
     let status = watch().expect_err("one stream too many");
     assert_eq!(status.code(), Code::ResourceExhausted);
-    assert_eq!(status.message(), "client eve exceeded its budget: at most 512 concurrent requests");
+    assert_eq!(status.message(), "client eve exceeded its budget: at most 256 concurrent requests");
     flood.block_on(async { ask!(ann, list_nodes, ListNodesRequest::default()) }).unwrap();
     cluster.ctl(follower, &["node", "ls"]).ok();
     let metrics = cluster.on_host(follower, "curl -s http://127.0.0.1:9323/metrics").ok();
@@ -76,7 +76,7 @@ fn the_read_only_socket_rejects_expensive_filters_and_too_many_streams() {
     let streams: Vec<UnixStream> = (0..READ_ONLY_REQUESTS).map(listen).collect();
     let rejected = read_only.get("/info").unwrap();
     assert_eq!(rejected.status, 429);
-    assert!(rejected.body["message"].as_str().unwrap().contains("512 concurrent requests"));
+    assert!(rejected.body["message"].as_str().unwrap().contains("256 concurrent requests"));
     assert_eq!(Docker::at(&cluster.docker_socket("m1")).get("/info").unwrap().status, 200);
     drop(streams);
 }

@@ -189,6 +189,7 @@ fn managers_that_all_moved_unseen_say_what_to_do_and_that_helps() {
     for node in ["m1", "m2", "m3"] {
         cluster.lab().start(node).expect("start");
     }
+    cluster.lab().wait_ready("m1", std::time::Duration::from_secs(60)).expect("m1 listens");
     let refused = cluster.ctl("m1", &["config", "ls"]).refused();
     assert!(refused.contains("this manager moved from"), "{refused}");
     assert!(

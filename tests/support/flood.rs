@@ -12,6 +12,7 @@ use futures::{StreamExt, stream};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use swarm_api::{ListTasksRequest, WatchRequest};
+use swarm_budget::is_exceeded;
 use swarm_ca::{ClientFiles, JoinToken, anonymous_channel, fetch_root};
 use swarm_client::{Client, ask};
 use tempfile::TempDir;
@@ -19,10 +20,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Bytes, Service, http};
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use crate::cluster::Cluster;
 use crate::command::Outcome;
@@ -193,7 +194,7 @@ async fn incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
     let request = request.ok()?;
     poll_fn(|cx| channel.poll_ready(cx)).await.ok()?;
     let response = channel.call(request).await.ok()?;
-    Some(Status::from_header_map(response.headers())?.code() == Code::ResourceExhausted)
+    Some(is_exceeded(&Status::from_header_map(response.headers())?))
 }
 
 async fn watch(client: Client) -> Option<bool> {
@@ -202,16 +203,14 @@ async fn watch(client: Client) -> Option<bool> {
             let _ = timeout(HOLD, std::future::pending::<()>()).await;
             Some(false)
         }
-        Err(status) => (status.code() == Code::ResourceExhausted).then_some(true),
+        Err(status) => is_exceeded(&status).then_some(true),
     }
 }
 
 async fn list_tasks(client: Client) -> Option<bool> {
     match ask!(client, list_tasks, ListTasksRequest::default()) {
         Ok(_) => Some(false),
-        Err(swarm_client::CallError::Refused(status)) => {
-            Some(status.code() == Code::ResourceExhausted)
-        }
+        Err(swarm_client::CallError::Refused(status)) => Some(is_exceeded(&status)),
         Err(_) => None,
     }
 }

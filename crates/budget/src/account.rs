@@ -1,4 +1,4 @@
-//! Usage counters of callers. All listeners of a node share them, so more connections or another port give a caller nothing more.
+//! Usage counters of callers. All listeners of a node share them, so opening more connections does not increase a budget.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -98,7 +98,7 @@ impl Budgets {
         Account { state: state.clone(), budgets: self.clone() }
     }
 
-    /// Creates a connection limit whose rejections and evictions are counted under `class`.
+    /// Creates a connection limit that counts its rejections and evictions under `class`.
     pub fn connection_limit<K: Hash + Eq + Clone>(
         &self,
         class: &'static str,

@@ -24,15 +24,15 @@ pub struct ConnectionLimit<K> {
     rejections: Rejections,
 }
 
-/// The permits that are held now.
+/// The permits in use.
 struct Held<K> {
     count: usize,
     next_number: u64,
-    /// Numbers grow, so each map begins with the oldest connection.
+    /// Numbers increase, so each map is ordered from the oldest connection.
     by_key: HashMap<K, BTreeMap<u64, Activity>>,
 }
 
-/// What a connection has done, and whether it must end. Clones belong to the same connection.
+/// Request state and eviction signal of a connection. Clones belong to the same connection.
 #[derive(Clone, Default)]
 pub struct Activity {
     has_requested: Arc<AtomicBool>,
@@ -48,7 +48,7 @@ impl Activity {
         self.is_busy.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that all was answered.
+    /// Marks the connection as idle.
     pub fn note_answered(&self) {
         self.is_busy.store(false, Ordering::Relaxed);
     }
@@ -93,7 +93,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Self { class, rejections, ..self }
     }
 
-    /// Returns a free permit, or that of an idle connection, which ends: one of the same key if the key is at its limit,
+    /// Returns a free permit, or evicts an idle connection: one of the same key if the key is at its limit,
     /// else one of the key with the most connections. `None` if no connection is idle.
     pub fn acquire(&self, key: K) -> Option<Permit<K>> {
         self.acquire_up_to(key, self.max_per_key)
@@ -113,7 +113,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut held, key))
     }
 
-    /// For unauthenticated callers, who can make their connections look busy. When all permits are held, the key with the most
+    /// For unauthenticated callers, which can make their connections look busy. When all permits are held, the key with the most
     /// connections loses its oldest, busy or not. A key with a single connection is therefore evicted last.
     pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
         let mut held = self.held.lock();
@@ -130,8 +130,8 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut held, key))
     }
 
-    /// Like [`ConnectionLimit::acquire`], for keys that nobody can make up. If all permits are held by busy connections, the key
-    /// with the most gives up its oldest, unless it would then have fewer than this key.
+    /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all permits are held by busy connections, the key
+    /// with the most loses its oldest, unless it would then have fewer than this key.
     pub fn acquire_share(&self, key: K) -> Option<Permit<K>> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
@@ -144,13 +144,13 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut held, key))
     }
 
-    /// Returns a permit in any case: if no other way is left, that of the key's oldest connection, whatever it does.
+    /// Returns a permit in any case: if no other way is left, that of the key's oldest connection, even if it is busy.
     pub fn seize(&self, key: K) -> Permit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return permit;
         }
         let mut held = self.held.lock();
-        // Without one, others have all permits, and there is one more for a moment.
+        // If the key has no connection, the limit is briefly exceeded by one.
         let _ = held.evict_oldest(&key, |_| true);
         self.permit(&mut held, key)
     }
@@ -165,7 +165,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
 }
 
 impl<K: Hash + Eq + Clone> Held<K> {
-    /// The key with the most connections, among those that have an idle one.
+    /// The key with the most connections, among the keys with an idle one.
     fn largest_with_idle(&self) -> Option<K> {
         let has_idle = |all: &BTreeMap<u64, Activity>| all.values().any(Activity::is_idle);
         let candidates = self.by_key.iter().filter(|(_, connections)| has_idle(connections));
@@ -188,7 +188,7 @@ impl<K: Hash + Eq + Clone> Held<K> {
 }
 
 impl<K: Hash + Eq> Held<K> {
-    /// Does nothing if the connection was evicted: its permit belongs to another one.
+    /// Has no effect on an evicted connection: its permit belongs to another one.
     fn release(&mut self, key: &K, number: u64) {
         let Some(connections) = self.by_key.get_mut(key) else { return };
         if connections.remove(&number).is_some() {
@@ -280,6 +280,6 @@ mod tests {
         assert!(limit.acquire("a").is_none());
         assert!(limit.acquire("c").is_some());
         first.activity.note_answered();
-        assert!(limit.acquire("a").is_some() && !stays(&first), "it was answered");
+        assert!(limit.acquire("a").is_some() && !stays(&first), "it was idle");
     }
 }

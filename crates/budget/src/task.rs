@@ -18,11 +18,11 @@ use crate::exceeded::Exceeded;
 
 thread_local! {
     static CURRENT: RefCell<Option<Account>> = const { RefCell::new(None) };
-    /// CPU time of this thread that has been charged to an account. An outer scope subtracts what inner scopes have charged.
+    /// CPU time of this thread that has been charged to an account. An outer scope subtracts the charges of inner scopes.
     static CHARGED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Returns the account of the caller whose work runs now; `None` for the daemon's own work.
+/// Returns the account of the current caller; `None` for the daemon's own work.
 pub fn current() -> Option<Account> {
     CURRENT.with_borrow(Clone::clone)
 }
@@ -109,7 +109,7 @@ impl Account {
     }
 }
 
-/// Returns `Pending` once. With `requeue` the task goes to the end of the run queue; without, it waits for its waker.
+/// Returns `Pending` once. With `requeue` the task moves to the end of the run queue; without, it waits for its waker.
 async fn suspend(requeue: bool) {
     let mut is_resumed = false;
     poll_fn(|cx| {

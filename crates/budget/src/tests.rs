@@ -59,7 +59,7 @@ async fn a_request_counts_until_its_response_is_dropped_and_only_for_its_caller(
     }
     let again = account(&budgets, Tier::ReadOnly, "client eve");
     let status = Status::from(respond(&again, 1).await.err().unwrap());
-    assert_eq!(status.message(), "client eve exceeded its budget: at most 512 concurrent requests");
+    assert_eq!(status.message(), "client eve exceeded its budget: at most 256 concurrent requests");
     assert!(is_exceeded(&status) && !is_exceeded(&Status::resource_exhausted("disk full")));
     assert!(respond(&account(&budgets, Tier::ReadOnly, "client ann"), 1).await.is_ok());
     open.pop();

@@ -14,7 +14,7 @@ pub enum Tier {
     Anonymous,
     /// An address on the web UI port before login, or on the metrics port.
     Visitor,
-    /// A user who is logged in to the web UI.
+    /// A logged-in user of the web UI.
     Browser,
     /// A client with the viewer role, or a user of a read-only socket or port.
     ReadOnly,
@@ -72,7 +72,7 @@ const UNAUTHENTICATED: Limits = Limits {
 
 /// Monitoring tools keep a stream open for each container of a node.
 const READ_ONLY: Limits = Limits {
-    requests: 512,
+    requests: 256,
     message_bytes: 256 * KIB,
     request_bytes: 8 * MIB,
     response_bytes: 16 * MIB,
@@ -115,7 +115,7 @@ const UNLIMITED: Limits = Limits {
 pub(crate) struct SharedLimit {
     /// For all callers together.
     pub total: usize,
-    /// What each caller may use even if the total is reached. Listeners limit the number of connected callers.
+    /// Available to each caller even if the total is reached. Listeners limit the number of connected callers.
     pub guaranteed: usize,
 }
 
@@ -145,7 +145,7 @@ impl Tier {
             Self::Browser => Limits { requests: 128, message_bytes: 2 * MIB, ..READ_ONLY },
             Self::ReadOnly => READ_ONLY,
             Self::Operator => OPERATOR,
-            // Admins are root on every node. This limit only stops a program that leaks streams.
+            // Admins are root on every node. This limit only stops a client that leaks streams.
             Self::Admin => Limits { requests: 16_384, ..UNLIMITED },
             Self::Worker => WORKER,
             Self::Manager => UNLIMITED,

@@ -13,7 +13,7 @@ use super::{Admitted, BoxError, Protocol};
 use crate::account::Reservation;
 use crate::exceeded::Exceeded;
 
-/// Most bytes passed to the connection at a time. The rest stays here, where it is counted.
+/// Most bytes passed to the connection at a time. The rest is kept and counted here.
 const PIECE: usize = 16 << 10;
 
 /// The body that is sent to the caller.

@@ -97,7 +97,7 @@ impl Entrance for HostSocket {
         let is_busy = permit.activity.busy();
         let until = permit.activity.evicted.clone();
         let evicted = Box::pin(permit.activity.evicted.clone().cancelled_owned());
-        let stream = HostConnection { stream: newcomer, evicted, _permit: permit };
+        let stream = HostConnection { stream: newcomer, evicted, permit, has_responded: false };
         Some(Guest { stream, access, user: None, account, is_busy, until })
     }
 
@@ -119,7 +119,18 @@ async fn refuse(mut client: UnixStream) {
 pub struct HostConnection {
     stream: UnixStream,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
-    _permit: Permit<String>,
+    permit: Permit<String>,
+    has_responded: bool,
+}
+
+impl Drop for HostConnection {
+    /// Sends 429 to a client that is evicted before its first response.
+    fn drop(&mut self) {
+        if self.permit.activity.evicted.is_cancelled() && !self.has_responded {
+            // The socket is non-blocking and its buffer is empty. An error means that the client has disconnected.
+            let _ = nix::unistd::write(&self.stream, TOO_MANY_CONNECTIONS);
+        }
+    }
 }
 
 impl AsyncRead for HostConnection {
@@ -142,6 +153,7 @@ impl AsyncWrite for HostConnection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.has_responded = true;
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 

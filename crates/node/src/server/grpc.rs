@@ -32,6 +32,9 @@ const ANONYMOUS_STREAMS: u32 = 4;
 const ANONYMOUS_HEADER_BYTES: u32 = 4 << 10;
 /// The protocol's initial flow control window, in bytes: it bounds request data that no handler has read.
 const SMALL_WINDOW: u32 = 65_535;
+/// Connection window of read-only callers, in bytes. The `h2` crate counts each unread small frame as 512 bytes of it and closes
+/// the connection above that, so it must cover one frame for each stream.
+const READ_ONLY_WINDOW: u32 = 256 << 10;
 /// Response bytes buffered per stream for callers with a small budget.
 const SMALL_SEND_BUFFER: usize = 16 << 10;
 /// Streams allowed above the request limit, so that a caller gets an error instead of queueing silently.
@@ -91,11 +94,12 @@ impl Http2 {
         let tier = self.account.caller().tier;
         if matches!(tier, Tier::Anonymous | Tier::ReadOnly) {
             builder
-                .initial_connection_window_size(SMALL_WINDOW)
+                .initial_connection_window_size(READ_ONLY_WINDOW)
                 .initial_stream_window_size(SMALL_WINDOW)
                 .max_send_buf_size(SMALL_SEND_BUFFER);
         }
         if tier == Tier::Anonymous {
+            builder.initial_connection_window_size(SMALL_WINDOW);
             builder.max_concurrent_streams(ANONYMOUS_STREAMS);
             builder.max_header_list_size(ANONYMOUS_HEADER_BYTES);
         }

@@ -107,6 +107,7 @@ const NODE: &[&str] = &[
 
 const ALL: &[&str] = &[
     "swarm-api",
+    "swarm-budget",
     "swarm-client",
     "swarm-ca",
     "swarm-raft-store",
