@@ -4,7 +4,11 @@ use super::*;
 
 #[test]
 fn an_isolated_source_cannot_refer_to_local_files() {
-    let folder = Folder::new(&[("data", "A=1\n"), ("profile", "{}"), ("Dockerfile", "FROM a")]);
+    let folder = Folder::new(&[
+        ("data", "A=1\n"),
+        ("profile", r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#),
+        ("Dockerfile", "FROM a"),
+    ]);
     for (service, top) in [
         ("env_file: DIR/data", ""),
         ("env_file: [{path: DIR/data, required: false}]", ""),
