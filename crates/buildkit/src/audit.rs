@@ -32,6 +32,10 @@ pub type Auditor = Arc<dyn Fn(AuditedCall) + Send + Sync>;
 #[derive(Clone, Default)]
 struct ImageNames(Arc<OnceLock<Vec<String>>>);
 
+/// Response extension of a call that had no effect, such as a capability probe. The call is not reported.
+#[derive(Clone, Copy)]
+pub struct NoEffect;
+
 /// Reports its call on drop, so also if the call is cancelled.
 struct Pending {
     auditor: Auditor,
@@ -39,10 +43,14 @@ struct Pending {
     object: &'static str,
     names: ImageNames,
     code: Option<Code>,
+    has_effect: bool,
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
+        if !self.has_effect {
+            return;
+        }
         let names = self.names.0.get().map(|names| names.join(", ")).unwrap_or_default();
         let object = format!("{} {names}", self.object).trim_end().to_owned();
         (self.auditor)(AuditedCall { action: self.action, object, code: self.code });
@@ -81,9 +89,10 @@ pub async fn serve(
     };
     let names = ImageNames::default();
     request.extensions_mut().insert(names.clone());
-    let mut pending = Pending { auditor, action, object, names, code: None };
+    let mut pending = Pending { auditor, action, object, names, code: None, has_effect: true };
     let response = routes.oneshot(request).await?;
     pending.code = Some(Status::from_header_map(response.headers()).map_or(Code::Ok, |s| s.code()));
+    pending.has_effect = response.extensions().get::<NoEffect>().is_none();
     drop(pending);
     Ok(response)
 }

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::Stream;
 use swarm_build::Entitlement;
@@ -108,7 +109,13 @@ impl Control for Calls {
             Some(Err(error)) => return Err(status(&error)),
             None => return Err(BuildkitError::Interrupted.into()),
         };
-        Ok(Response::new(SolveResponse { exporter_response }))
+        // End the job first, so that no step can start after the check.
+        job.end();
+        let mut response = Response::new(SolveResponse { exporter_response });
+        if !job.has_started.load(Ordering::SeqCst) {
+            response.extensions_mut().insert(audit::NoEffect);
+        }
+        Ok(response)
     }
 
     async fn status(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::Stream;
 use serde_json::json;
@@ -132,6 +133,7 @@ impl LlbBridge for Calls {
         request: Request<SolveRequest>,
     ) -> Result<Response<SolveResponse>, Status> {
         let job = self.job(&request).await?;
+        job.has_started.store(true, Ordering::SeqCst);
         self.build(&job, request.into_inner()).await.map(Response::new)
     }
 

@@ -1,6 +1,7 @@
 //! One build of a client. Its calls find it by its name.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use swarm_build::{Entitlement, Made};
@@ -25,6 +26,8 @@ pub struct Job {
     pub progress: Progress,
     /// Cancelled when nobody waits for the build any more.
     pub ended: CancellationToken,
+    /// Whether the client has requested a build step. Clients also open jobs only to read the capabilities.
+    pub has_started: AtomicBool,
     results: Mutex<BTreeMap<String, Made>>,
     returned: watch::Sender<Option<Returned>>,
 }
@@ -37,6 +40,7 @@ impl Job {
             entitlements,
             progress: Progress::new(id),
             ended: CancellationToken::new(),
+            has_started: AtomicBool::new(false),
             results: Mutex::default(),
             returned: watch::Sender::new(None),
         }

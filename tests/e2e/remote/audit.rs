@@ -42,6 +42,7 @@ fn every_mutating_call_is_audited_once_with_its_object_and_node() {
         outside.ctl("admin", line).ok();
     }
     outside.ctl("ops", "volume create v2").refused();
+    cluster.load_busybox("w1");
     // Local, on a worker and a manager. Some of these routes call a gRPC service.
     let docker = |node: &str, path: &str, body: Value| {
         Docker::at(&cluster.docker_socket(node)).post(path, &body).expect("the daemon responds");
