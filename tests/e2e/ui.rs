@@ -164,9 +164,9 @@ fn a_compose_file_that_expands_to_gigabytes_hits_the_memory_limit() {
     let cluster = Cluster::new(1, 0);
     let page = Page::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     // Each mount gets a copy of the volume's label.
-    let mounts: Vec<String> = (0..1500).map(|index| format!("'v:/{index}'")).collect();
+    let mounts: Vec<String> = (0..1500).map(|index| format!("'data:/{index}'")).collect();
     let service = format!("services: {{web: {{image: i, volumes: [{}]}}}}", mounts.join(","));
-    let volume = format!("volumes: {{v: {{labels: {{a: {}}}}}}}", "x".repeat(1 << 20));
+    let volume = format!("volumes: {{data: {{labels: {{a: {}}}}}}}", "x".repeat(1 << 20));
     let body = format!("stack=shop&step=plan&file={service}%0A{volume}").replace(' ', "+");
     let headers = [
         &format!("Origin: http://{}", page.host),
