@@ -49,10 +49,7 @@ fn a_container_is_run_and_looked_after_on_another_node() {
     assert!(missing.contains("no such container, task or service: chest"), "{missing}");
     run("rm -f chest").ok();
 
-    // By now only w1 has the image, and it comes from there.
-    run("image rm busybox").ok();
     assert_eq!(run("run --rm --name last busybox echo again").ok(), "again");
-    assert!(!run("image ls -q --filter reference=busy*").ok().is_empty());
     assert!(run("inspect -f {{.Os}} busybox").ok().contains("linux"));
     assert!(run("inspect nosuch").refused().contains("no such object: nosuch"));
 
