@@ -77,8 +77,13 @@ fn every_mutating_call_is_audited_once_with_its_object_and_node() {
         "admin|build_image|image broken:1|m1|500",
         "root@w1|leave|node w1|w1|unknown",
     ];
+    assert_recorded_once(&outside, &expected);
+}
+
+/// Waits for the `expected` events, and checks that their actions occur no more often.
+fn assert_recorded_once(outside: &Outside, expected: &[&str]) {
     let events = eventually("all events are recorded", || {
-        let events = events(&outside);
+        let events = events(outside);
         let missing = expected.iter().find(|line| !events.iter().any(|event| event == *line));
         missing.map_or(Ok(events.clone()), |line| Err(format!("{line} is not in {events:#?}")))
     });

@@ -1,5 +1,5 @@
-//! The rule of every RPC: its permitted callers, and whether it is audited. A call without a rule is rejected, so a new RPC cannot be
-//! used until both are decided.
+//! The rule of every RPC: its permitted callers, and whether it is audited. A call without a rule is rejected, so a new RPC
+//! cannot be used until both are decided.
 
 use super::Audience::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
 use Effect::{Audited, AuditedFirst, Protocol, ReadOnly, Tunnel};
