@@ -164,11 +164,13 @@ mod tests {
         let package = |id: &str, directory: &str| {
             serde_json::json!({
                 "id": id, "name": id, "manifest_path": format!("/w/{directory}/Cargo.toml"),
-                "targets": [{"kind": ["lib"], "name": id}, {"kind": ["bin"], "name": format!("{id}d")}]})
+                "targets": [{"kind": ["lib"], "name": id},
+                    {"kind": ["bin"], "name": format!("{id}d")}]})
         };
         let described = serde_json::json!({
             "workspace_root": "/w", "workspace_default_members": ["a", "demo"],
-            "packages": [package("a", "crates/a"), package("b", "crates/b"), package("demo", "deploy/demo")]});
+            "packages": [package("a", "crates/a"), package("b", "crates/b"),
+                package("demo", "deploy/demo")]});
         assert_eq!(parse(&described).unwrap().binaries, ["ad"]);
     }
 }

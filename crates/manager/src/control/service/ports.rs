@@ -21,10 +21,14 @@ impl<'p> Published<'p> {
         }
     }
 
+    /// Returns the ports with the same number and protocol as `port`, on any host address.
+    pub fn same_number(&self, port: &PortConfig) -> &[&'p PortConfig] {
+        self.0.get(&(port.published, port.protocol)).map_or(&[], Vec::as_slice)
+    }
+
     /// The ports that conflict with `port` on one host.
     pub fn meets(&self, port: &PortConfig) -> impl Iterator<Item = &'p PortConfig> {
-        let same = self.0.get(&(port.published, port.protocol)).into_iter().flatten().copied();
-        same.filter(|other| port::meet(other, port))
+        self.same_number(port).iter().copied().filter(|other| port::meet(other, port))
     }
 }
 

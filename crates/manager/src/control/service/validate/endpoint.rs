@@ -1,5 +1,6 @@
 //! Validates published ports and load balancing.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use swarm_api::{EndpointMode, EndpointSpec, LbPolicy, PortConfig, Protocol, PublishMode};
@@ -10,10 +11,14 @@ use crate::error::ApiError;
 
 /// Longest idle timeout in seconds: nodes forget silent connections after this time anyway.
 const MAX_IDLE: i64 = 5 * 24 * 3600;
+/// Maximum number of host addresses on which a service publishes one port. Conflict checks compare
+/// these entries pairwise.
+const MAX_ADDRESSES_PER_PORT: usize = 64;
 
 pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     let mut published = ports::Published::default();
+    let mut tcp_targets = HashMap::new();
     for port in &endpoint.ports {
         check_port(endpoint, port)?;
         if published.meets(port).next().is_some() {
@@ -22,14 +27,26 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
                 port.published
             )));
         }
+        if published.same_number(port).len() == MAX_ADDRESSES_PER_PORT {
+            return Err(ApiError::Invalid(format!(
+                "EndpointSpec: port {} can be published on at most {MAX_ADDRESSES_PER_PORT} host \
+                 addresses",
+                port.published
+            )));
+        }
         published.insert(port);
+        if port.protocol() == Protocol::Tcp {
+            *tcp_targets.entry(port.target).or_default() += 1;
+        }
     }
-    endpoint.ports.iter().filter(|port| port.proxy).try_for_each(|p| check_proxy(endpoint, p))?;
+    let mut proxied = endpoint.ports.iter().filter(|port| port.proxy);
+    proxied.try_for_each(|port| check_proxy(port, &tcp_targets))?;
     check_balance(endpoint)
 }
 
 /// The PROXY protocol is added by target port, so this port must be the only one with its target.
-fn check_proxy(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError> {
+/// `tcp_targets` counts the service's TCP ports by target port.
+fn check_proxy(port: &PortConfig, tcp_targets: &HashMap<u32, usize>) -> Result<(), ApiError> {
     let refuse = |why: &str| {
         let text = format!("EndpointSpec: port {} with proxy=v2 {why}", port.target);
         Err(ApiError::Invalid(text))
@@ -43,9 +60,8 @@ fn check_proxy(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiErro
     if port.published == 0 {
         return refuse("must have a published port: the task is told it");
     }
-    let same = |p: &&PortConfig| p.target == port.target && p.protocol() == Protocol::Tcp;
-    match endpoint.ports.iter().filter(same).count() {
-        1 => Ok(()),
+    match tcp_targets.get(&port.target) {
+        Some(1) => Ok(()),
         _ => refuse("must be the only one with this target port"),
     }
 }

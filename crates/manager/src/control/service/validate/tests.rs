@@ -125,6 +125,18 @@ fn ingress_ports_need_a_virtual_ip() {
 }
 
 #[test]
+fn host_addresses_of_one_port_are_limited() {
+    let on_addresses = |count: u8| {
+        let on_address = |last| PortConfig { host_ip: format!("10.0.0.{last}"), ..port(8080) };
+        (1..=count).map(on_address).collect()
+    };
+    let mut accepted = spec();
+    ports(&mut accepted, EndpointMode::Vip, on_addresses(64));
+    service(accepted).unwrap();
+    assert_refused("at most 64 host addresses", |s| ports(s, EndpointMode::Vip, on_addresses(65)));
+}
+
+#[test]
 fn a_constraint_that_does_not_parse_is_refused() {
     let text = refused(|s| {
         let constraints = vec!["node.role=manager".to_owned()];
