@@ -98,6 +98,8 @@ fn the_last_of_three_managers_goes_on_alone_with_everything_and_restarts_no_cont
     wait_nodes(&cluster, "m3", &["m1 Down", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
     furnished(&cluster, "m3");
     assert_eq!(pids(&cluster, "s", &["m3", "w1"]), before, "their containers went on");
+    // Only m1 had the tag: running a task creates none.
+    cluster.load_busybox("m3");
     // The manager has a quorum again, and the worker follows it.
     cluster.create("m3", &["--name", "new", "--replicas", "2", "busybox", "sleep", "1000"]);
     cluster.wait_running("m3", "new", 2);

@@ -70,7 +70,7 @@ mod tests {
         let mut message = SessionMessage::default();
         message.managers.push(Default::default());
         message.managers[0].node_id = "m1".into();
-        let session = SessionState { message: Some(message.into()), ..SessionState::default() };
+        let session = SessionState { message: Some(message), ..SessionState::default() };
         let node = |role| Identity::Node { node_id: id.into(), role, cluster_id: "c".into() };
         let identity = role.map_or(Identity::Anonymous, node);
         let mut request = Request::builder().uri(path).body(()).unwrap();
