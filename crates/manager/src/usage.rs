@@ -38,14 +38,15 @@ pub fn period(view: &View) -> Duration {
 #[derive(Clone, Debug, Default)]
 pub struct UsageRecords(Arc<Mutex<Records>>);
 
-#[derive(Debug, Default)]
+/// The large values are shared, so that API requests can take a snapshot cheaply.
+#[derive(Clone, Debug, Default)]
 struct Records {
     /// What each node told last.
-    told: HashMap<String, Told>,
+    told: HashMap<String, Arc<Told>>,
     /// The sums of each service's tasks.
     services: BTreeMap<String, UsageSample>,
-    histories_of_nodes: BTreeMap<String, History>,
-    histories_of_services: BTreeMap<String, History>,
+    histories_of_nodes: BTreeMap<String, Arc<History>>,
+    histories_of_services: BTreeMap<String, Arc<History>>,
 }
 
 #[derive(Debug)]
@@ -73,7 +74,7 @@ impl UsageRecords {
         let tasks = tasks.into_iter().filter_map(own).collect();
         let node = UsageSample { at: Some(from_nanos(now)), ..node };
         let told = Told { until: Instant::now() + period(view) * TRUE_FOR, node, tasks };
-        self.0.lock().told.insert(node_id.to_owned(), told);
+        self.0.lock().told.insert(node_id.to_owned(), Arc::new(told));
     }
 
     /// Billionths of a CPU by task, for those tasks of these services that were told of lately.
@@ -91,7 +92,7 @@ impl UsageRecords {
         let Records { told, services, histories_of_nodes, histories_of_services } = &mut *records;
         let moment = Instant::now();
         told.retain(|id, told| told.until > moment && view.get::<Node>(id).is_some());
-        *services = sums(told.values(), now);
+        *services = sums(told.values().map(Arc::as_ref), now);
         histories_of_nodes.retain(|id, _| view.get::<Node>(id).is_some());
         histories_of_services.retain(|id, _| view.get::<Service>(id).is_some());
         for (id, told) in told {
@@ -104,7 +105,8 @@ impl UsageRecords {
 
     /// Answers with what is known at `now`.
     pub fn answer(&self, request: &GetUsageRequest, now: i64) -> GetUsageResponse {
-        let records = self.0.lock();
+        // Heartbeats need this lock, so the response is built from a snapshot.
+        let records = self.0.lock().clone();
         let back = request.back.as_ref().map(to_std);
         let from = back.map(|back| from_nanos(now).seconds.saturating_sub_unsigned(back.as_secs()));
         let nodes = records.told.iter().map(|(id, told)| (id.clone(), told.node)).collect();
@@ -127,11 +129,11 @@ impl UsageRecords {
     }
 }
 
-fn push(histories: &mut BTreeMap<String, History>, id: &str, sample: &UsageSample) {
+fn push(histories: &mut BTreeMap<String, Arc<History>>, id: &str, sample: &UsageSample) {
     if let Some(history) = histories.get_mut(id) {
-        history.push(sample);
+        Arc::make_mut(history).push(sample);
     } else if histories.len() < HISTORIES_MAX {
-        histories.entry(id.to_owned()).or_default().push(sample);
+        Arc::make_mut(histories.entry(id.to_owned()).or_default()).push(sample);
     }
 }
 
@@ -163,7 +165,7 @@ fn sums<'a>(told: impl Iterator<Item = &'a Told>, now: i64) -> BTreeMap<String, 
 /// Everything since `from`, in seconds since 1970, or only the newest samples.
 fn series(
     newest: &BTreeMap<String, UsageSample>,
-    histories: &BTreeMap<String, History>,
+    histories: &BTreeMap<String, Arc<History>>,
     from: Option<i64>,
 ) -> Vec<UsageSeries> {
     let Some(from) = from else {

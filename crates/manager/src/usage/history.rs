@@ -53,7 +53,7 @@ fn seconds(at: i64) -> u32 {
 }
 
 /// Samples at one distance.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Level {
     samples: VecDeque<Packed>,
     /// The sum of those that have yet to make one.
@@ -83,7 +83,7 @@ impl Level {
 }
 
 /// The past of a node or service, in at most 13 KB.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct History([Level; LEVELS.len()]);
 
 impl History {
