@@ -37,9 +37,9 @@ pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
     }
     let package = output.join(format!("swarmd_{version}_{architecture}.deb"));
-    // Known to every dpkg, and unpacked in a second.
+    // Every dpkg supports gzip. Its default level of 9 is several times slower for little gain.
     let mut dpkg = Command::new("dpkg-deb");
-    dpkg.args(["--build", "--root-owner-group", "-Zgzip"]).args([&root, &package]);
+    dpkg.args(["--build", "--root-owner-group", "-Zgzip", "-z6"]).args([&root, &package]);
     process::capture(&mut dpkg)?;
     fs::remove_dir_all(&root)?;
     Ok(package)
