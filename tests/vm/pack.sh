@@ -22,8 +22,8 @@ trap 'rm -rf "$work"' EXIT INT TERM
 machine=$work/machine
 mkdir -p "$machine"
 cd "$machine"
-mkdir -p bin dev etc lib/modules proc root run sbin sys tmp usr/bin usr/local/bin usr/sbin \
-    var/lib vm
+mkdir -p bin dev etc lib/modules proc root run sbin sys tmp usr/bin usr/lib usr/local/bin \
+    usr/sbin var/lib vm
 
 busybox=$(find_busybox "$work")
 cp "$busybox" bin/busybox

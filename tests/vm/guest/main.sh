@@ -34,7 +34,7 @@ for suite in $(echo "$SUITES" | tr , ' '); do
     : >$DAEMON_LOG
     rm -f $FAILED_MARKER
     # A subshell, so that `require` can abort one suite.
-    (. "/vm/suites/$suite.sh" && touch /tmp/suite-completed)
+    (. "/vm/suites/$suite.sh"; touch /tmp/suite-completed)
     rm /tmp/suite-completed 2>/dev/null || fail "suite $suite" "aborted"
     if [ -e $FAILED_MARKER ]; then
         echo "--- last lines of the daemon's log"
