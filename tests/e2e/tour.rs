@@ -140,8 +140,13 @@ fn every_command_about_docker_s_api_works() {
 
 #[test]
 fn every_command_about_remote_use_works() {
-    let shown = run("docs/guide/remote.md", &Cluster::with_busybox(1, 0));
-    assert!(shown.contains("create_api_client"), "{shown}");
+    let cluster = Cluster::with_busybox(1, 0);
+    run("docs/guide/remote.md", &cluster);
+    // Audit events are committed in batches, at most once per second.
+    support::eventually("the new client is in the audit log", || {
+        let events = cluster.ctl("m1", &["audit"]).ok();
+        if events.contains("create_api_client") { Ok(()) } else { Err(events) }
+    });
 }
 
 #[test]
