@@ -6,8 +6,8 @@ use swarm_api::{Cluster, ClusterSpec, Network, NetworkSpec, Service, ServiceSpec
 use swarm_manager::reconcile::decide;
 use swarm_raft_store::{Store, StoreError};
 
-use crate::case::{Answer, Case};
-use crate::spec::{minimal, named, port_of};
+use crate::case::{Case, CaseResult};
+use crate::spec::{minimal_spec, named, parse_port};
 
 /// Any moment will do.
 const NOW: i64 = 1_000_000_000;
@@ -15,39 +15,39 @@ const NOW: i64 = 1_000_000_000;
 const PASSES: usize = 5;
 const NEW: &str = "new";
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
-        "ports.alloc" => allocated(case).unwrap_or(Answer::Unknown),
-        _ => Answer::Unknown,
+        "ports.alloc" => allocate_ports(case).unwrap_or(CaseResult::Unsupported),
+        _ => CaseResult::Unsupported,
     }
 }
 
-fn allocated(case: &Case) -> Option<Answer> {
+fn allocate_ports(case: &Case) -> Option<CaseResult> {
     let store = Store::standalone();
-    block_on(store.transact(NOW, found)).ok()?;
-    for (number, held) in case.input.get("existing")?.as_array()?.iter().enumerate() {
-        let name = held.get("service").and_then(Value::as_str).unwrap_or("other");
+    block_on(store.transact(NOW, init_cluster)).ok()?;
+    for (number, existing) in case.input.get("existing")?.as_array()?.iter().enumerate() {
+        let name = existing.get("service").and_then(Value::as_str).unwrap_or("other");
         // Entries of one service are services of their own: all that matters is that they are others than the new one.
-        let mut spec = minimal(&format!("{name}-{number}"));
-        spec.endpoint.get_or_insert_default().ports.push(port_of(held)?);
-        add(&store, &format!("old-{number}"), spec)?;
+        let mut spec = minimal_spec(&format!("{name}-{number}"));
+        spec.endpoint.get_or_insert_default().ports.push(parse_port(existing)?);
+        add_service(&store, &format!("old-{number}"), spec)?;
     }
-    let mut spec = minimal(case.text("service")?);
+    let mut spec = minimal_spec(case.text("service")?);
     let ports: Option<Vec<_>> =
-        case.input.get("publish")?.as_array()?.iter().map(port_of).collect();
+        case.input.get("publish")?.as_array()?.iter().map(parse_port).collect();
     spec.endpoint.get_or_insert_default().ports = ports?;
-    add(&store, NEW, spec)?;
+    add_service(&store, NEW, spec)?;
     let view = store.view();
-    let given = view.get::<Service>(NEW)?.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    if !given.is_empty() {
-        let given: Vec<u32> = given.iter().map(|port| port.published).collect();
-        return Some(Answer::Is(json!({"ok": true, "published": given})));
+    let ports = view.get::<Service>(NEW)?.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    if !ports.is_empty() {
+        let published: Vec<u32> = ports.iter().map(|port| port.published).collect();
+        return Some(CaseResult::Value(json!({"ok": true, "published": published})));
     }
-    let why = view.tasks_of_service(NEW).find_map(message).unwrap_or("no port was given");
-    Some(Answer::refused(why))
+    let reason = view.tasks_of_service(NEW).find_map(status_message).unwrap_or("no port was given");
+    Some(CaseResult::rejected(reason))
 }
 
-fn found(tx: &mut swarm_raft_store::Transaction) -> Result<(), StoreError> {
+fn init_cluster(tx: &mut swarm_raft_store::Transaction) -> Result<(), StoreError> {
     let spec = ClusterSpec { annotations: named("default"), ..ClusterSpec::default() };
     tx.create(Cluster { id: "cluster".into(), spec: Some(spec), ..Cluster::default() })?;
     let spec = NetworkSpec {
@@ -60,24 +60,24 @@ fn found(tx: &mut swarm_raft_store::Transaction) -> Result<(), StoreError> {
 }
 
 /// Adds a service and hands out what it needs.
-fn add(store: &Store, id: &str, spec: ServiceSpec) -> Option<()> {
+fn add_service(store: &Store, id: &str, spec: ServiceSpec) -> Option<()> {
     let service =
         Service { id: id.to_owned(), spec: Some(spec), spec_version: 1, ..Service::default() };
     block_on(store.transact(NOW, |tx| tx.create(service.clone()))).ok()?;
-    let mut made = 0;
+    let mut counter = 0;
     for _ in 0..PASSES {
-        let decided = store.transact(NOW, |tx| {
+        let pass = store.transact(NOW, |tx| {
             let mut ids = || {
-                made += 1;
-                format!("{id}-{made}")
+                counter += 1;
+                format!("{id}-{counter}")
             };
             decide(tx.view(), NOW, &mut ids).apply(tx).map(|_| ())
         });
-        block_on(decided).ok()?;
+        block_on(pass).ok()?;
     }
     Some(())
 }
 
-fn message(task: &Task) -> Option<&str> {
+fn status_message(task: &Task) -> Option<&str> {
     task.status.as_ref().map(|status| status.message.as_str()).filter(|text| !text.is_empty())
 }

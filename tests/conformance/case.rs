@@ -18,24 +18,24 @@ pub struct Case {
 
 /// What we make of a case.
 #[derive(Debug)]
-pub enum Answer {
+pub enum CaseResult {
     /// This operation, or this form of it, is not built.
-    Unknown,
+    Unsupported,
     /// The result: a bare value, or the keys that stand beside `ok`.
-    Is(Value),
+    Value(Value),
     /// The input is refused; `message` in words, other keys as the operation has them.
-    Refused(Map<String, Value>),
+    Rejected(Map<String, Value>),
 }
 
-impl Answer {
+impl CaseResult {
     /// A refusal in words.
-    pub fn refused(error: impl std::fmt::Display) -> Self {
-        Self::Refused(Map::from_iter([("message".into(), json!(error.to_string()))]))
+    pub fn rejected(error: impl std::fmt::Display) -> Self {
+        Self::Rejected(Map::from_iter([("message".into(), json!(error.to_string()))]))
     }
 
     /// The same with another key.
     pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
-        if let Self::Refused(keys) = &mut self {
+        if let Self::Rejected(keys) = &mut self {
             keys.insert(key.into(), value.into());
         }
         self
@@ -44,11 +44,11 @@ impl Answer {
     /// What a parser gave, as `show` tells it.
     pub fn parsed<T, E: std::fmt::Display>(
         result: Result<T, E>,
-        show: impl FnOnce(T) -> Value,
+        to_json: impl FnOnce(T) -> Value,
     ) -> Self {
         match result {
-            Ok(value) => Self::Is(accepted(show(value))),
-            Err(error) => Self::refused(error),
+            Ok(value) => Self::Value(accepted(to_json(value))),
+            Err(error) => Self::rejected(error),
         }
     }
 }
@@ -73,47 +73,48 @@ impl Case {
     }
 
     /// `None` if it is skipped; an error is the line to print.
-    pub fn judge(&self, answer: Answer) -> Option<Result<(), String>> {
-        let got = match answer {
-            Answer::Unknown => return None,
-            Answer::Is(value) => value,
-            Answer::Refused(mut keys) => {
+    pub fn check(&self, result: CaseResult) -> Option<Result<(), String>> {
+        let actual = match result {
+            CaseResult::Unsupported => return None,
+            CaseResult::Value(value) => value,
+            CaseResult::Rejected(mut keys) => {
                 keys.insert("ok".into(), json!(false));
                 Value::Object(keys)
             }
         };
-        Some(match holds(&self.expect, &got) {
+        Some(match matches_expected(&self.expect, &actual) {
             true => Ok(()),
-            false => Err(format!("{}: expected {}, got {got}", self.id, self.expect)),
+            false => Err(format!("{}: expected {}, got {actual}", self.id, self.expect)),
         })
     }
 }
 
 /// Whether all that is expected is there. What the expectation does not name is not compared.
-fn holds(expect: &Value, got: &Value) -> bool {
-    match (expect, got) {
-        (Value::Object(expect), Value::Object(got)) => expect.iter().all(|(key, want)| {
+fn matches_expected(expect: &Value, actual: &Value) -> bool {
+    match (expect, actual) {
+        (Value::Object(expect), Value::Object(actual)) => expect.iter().all(|(key, expected)| {
             if key == "message_contains" {
-                let message = got.get("message").and_then(Value::as_str).unwrap_or_default();
-                return want.as_str().is_some_and(|part| message.contains(part));
+                let message = actual.get("message").and_then(Value::as_str).unwrap_or_default();
+                return expected.as_str().is_some_and(|part| message.contains(part));
             }
             // Each of these texts stands in one of the warnings.
             if key == "warnings_contain" {
-                let warnings = got.get("warnings").and_then(Value::as_array);
-                let told = |part: &str| {
+                let warnings = actual.get("warnings").and_then(Value::as_array);
+                let has_warning = |part: &str| {
                     let mut texts = warnings.into_iter().flatten().filter_map(Value::as_str);
                     texts.any(|text| text.contains(part))
                 };
-                return want
+                return expected
                     .as_array()
-                    .is_some_and(|w| w.iter().all(|w| w.as_str().is_some_and(told)));
+                    .is_some_and(|w| w.iter().all(|w| w.as_str().is_some_and(has_warning)));
             }
-            holds(want, got.get(key).unwrap_or(&Value::Null))
+            matches_expected(expected, actual.get(key).unwrap_or(&Value::Null))
         }),
-        (Value::Array(expect), Value::Array(got)) => {
-            expect.len() == got.len() && expect.iter().zip(got).all(|(e, g)| holds(e, g))
+        (Value::Array(expect), Value::Array(actual)) => {
+            expect.len() == actual.len()
+                && expect.iter().zip(actual).all(|(e, g)| matches_expected(e, g))
         }
-        (Value::Number(expect), Value::Number(got)) => expect.as_f64() == got.as_f64(),
-        _ => expect == got,
+        (Value::Number(expect), Value::Number(actual)) => expect.as_f64() == actual.as_f64(),
+        _ => expect == actual,
     }
 }

@@ -7,34 +7,36 @@ use swarm_api::mount::Type;
 use swarm_compose::volume::{ShortVolume, parse_short};
 use swarm_compose::{InterpolateError, effective_capabilities, interpolate, scoped_name};
 
-use crate::case::{Answer, Case};
+use crate::case::{Case, CaseResult};
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
-        "compose.interpolate" => interpolated(case).unwrap_or(Answer::Unknown),
-        "compose.convert" => converted(&case.input).unwrap_or(Answer::Unknown),
-        "volume.parse_short" => Answer::parsed(parse_short(case.input_text()), volume),
-        _ => Answer::Unknown,
+        "compose.interpolate" => run_interpolate(case).unwrap_or(CaseResult::Unsupported),
+        "compose.convert" => convert(&case.input).unwrap_or(CaseResult::Unsupported),
+        "volume.parse_short" => CaseResult::parsed(parse_short(case.input_text()), volume_to_json),
+        _ => CaseResult::Unsupported,
     }
 }
 
-fn interpolated(case: &Case) -> Option<Answer> {
+fn run_interpolate(case: &Case) -> Option<CaseResult> {
     let env: BTreeMap<String, String> =
         serde_json::from_value(case.input.get("env")?.clone()).ok()?;
     Some(match interpolate(case.text("template")?, &env) {
-        Ok(filled) => Answer::parsed(Ok::<_, String>(filled.text), |text| json!({"value": text})),
+        Ok(expanded) => {
+            CaseResult::parsed(Ok::<_, String>(expanded.text), |text| json!({"value": text}))
+        }
         Err(error) => {
             let kind = match &error {
                 InterpolateError::InvalidTemplate(_) => "invalid-template",
                 InterpolateError::RequiredMissing { .. } => "required-missing",
                 InterpolateError::TooLong => "too-long",
             };
-            Answer::refused(error).with("kind", kind)
+            CaseResult::rejected(error).with("kind", kind)
         }
     })
 }
 
-fn volume(volume: ShortVolume) -> Value {
+fn volume_to_json(volume: ShortVolume) -> Value {
     let kind = match volume.kind {
         Type::Bind => "bind",
         Type::Volume => "volume",
@@ -51,11 +53,11 @@ fn volume(volume: ShortVolume) -> Value {
 }
 
 /// The few keys whose meaning is a function of their own; whole files are the compose crate's tests.
-fn converted(input: &Value) -> Option<Answer> {
+fn convert(input: &Value) -> Option<CaseResult> {
     if let Some(network) = input.get("network").and_then(Value::as_str) {
-        let own = input.pointer("/top/name").and_then(Value::as_str);
-        let name = scoped_name(input.get("stack")?.as_str()?, network, own);
-        return Some(Answer::Is(json!({ "network_name": name })));
+        let explicit = input.pointer("/top/name").and_then(Value::as_str);
+        let name = scoped_name(input.get("stack")?.as_str()?, network, explicit);
+        return Some(CaseResult::Value(json!({ "network_name": name })));
     }
     let names = |key: &str| -> Vec<String> {
         let list = input.get(key).and_then(Value::as_array).into_iter().flatten();
@@ -64,7 +66,7 @@ fn converted(input: &Value) -> Option<Answer> {
     let keys: Vec<&String> = input.as_object()?.keys().collect();
     if !keys.is_empty() && keys.iter().all(|key| matches!(key.as_str(), "cap_add" | "cap_drop")) {
         let (add, drop) = effective_capabilities(&names("cap_add"), &names("cap_drop"));
-        return Some(Answer::Is(json!({"CapabilityAdd": add, "CapabilityDrop": drop})));
+        return Some(CaseResult::Value(json!({"CapabilityAdd": add, "CapabilityDrop": drop})));
     }
     None
 }

@@ -4,18 +4,20 @@ use serde_json::{Value, json};
 use swarm_api::constraint::{Constraint, Operator};
 use swarm_api::{Node, NodeRole};
 
-use crate::case::{Answer, Case};
+use crate::case::{Case, CaseResult};
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
-        "constraint.parse" => Answer::parsed(Constraint::parse(case.input_text()), shown),
-        "constraint.match" => matched(case).unwrap_or(Answer::Unknown),
-        "constraint.node_check" => checked(case).unwrap_or(Answer::Unknown),
-        _ => Answer::Unknown,
+        "constraint.parse" => {
+            CaseResult::parsed(Constraint::parse(case.input_text()), constraint_to_json)
+        }
+        "constraint.match" => match_values(case).unwrap_or(CaseResult::Unsupported),
+        "constraint.node_check" => check_node(case).unwrap_or(CaseResult::Unsupported),
+        _ => CaseResult::Unsupported,
     }
 }
 
-fn shown(constraint: Constraint) -> Value {
+fn constraint_to_json(constraint: Constraint) -> Value {
     let operator = match constraint.operator {
         Operator::Equal => "==",
         Operator::NotEqual => "!=",
@@ -23,30 +25,30 @@ fn shown(constraint: Constraint) -> Value {
     json!({"key": constraint.key, "op": operator, "value": constraint.value})
 }
 
-fn matched(case: &Case) -> Option<Answer> {
+fn match_values(case: &Case) -> Option<CaseResult> {
     let constraint = match Constraint::parse(case.text("expr")?) {
         Ok(constraint) => constraint,
-        Err(error) => return Some(Answer::refused(error)),
+        Err(error) => return Some(CaseResult::rejected(error)),
     };
     let values: Vec<&str> =
         case.input.get("values")?.as_array()?.iter().filter_map(Value::as_str).collect();
-    Some(Answer::Is(json!(constraint.matches_any(&values))))
+    Some(CaseResult::Value(json!(constraint.matches_any(&values))))
 }
 
-fn checked(case: &Case) -> Option<Answer> {
-    let node = node(case.input.get("node")?);
+fn check_node(case: &Case) -> Option<CaseResult> {
+    let node = parse_node(case.input.get("node")?);
     let texts = case.input.get("constraints")?.as_array()?;
-    let holds = |text: &Value| {
+    let is_satisfied = |text: &Value| {
         let constraint = Constraint::parse(text.as_str().unwrap_or_default());
         constraint.is_ok_and(|constraint| constraint.matches(&node))
     };
-    Some(Answer::Is(json!(texts.iter().all(holds))))
+    Some(CaseResult::Value(json!(texts.iter().all(is_satisfied))))
 }
 
-fn node(given: &Value) -> Node {
-    let text = |key: &str| given.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
+fn parse_node(input: &Value) -> Node {
+    let text = |key: &str| input.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
     let labels = |key: &str| {
-        let labels = given.get(key).cloned();
+        let labels = input.get(key).cloned();
         labels.and_then(|labels| serde_json::from_value(labels).ok()).unwrap_or_default()
     };
     let mut node = Node { id: text("id"), ..Node::default() };

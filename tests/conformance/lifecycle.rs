@@ -7,23 +7,23 @@ use swarm_api::{
     service_spec,
 };
 
-use crate::case::{Answer, Case};
-use crate::world::{Broken, Fate, NEW, OLD, World, service};
+use crate::case::{Case, CaseResult};
+use crate::world::{ExitCodeFn, NEW, OLD, SimError, World, service};
 
 /// Longer than any delay and monitor of a case.
-const LONG: usize = 120;
+const SETTLE_TIME: usize = 120;
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     let result = match case.op.as_str() {
         "restart" => Restart::deserialize(&case.input).map(|input| input.run()),
         "update" => Update::deserialize(&case.input).map(|input| input.run()),
-        _ => return Answer::Unknown,
+        _ => return CaseResult::Unsupported,
     };
     match result {
-        Ok(Some(Ok(value))) => Answer::Is(value),
-        Ok(Some(Err(broken))) => Answer::refused(broken),
+        Ok(Some(Ok(value))) => CaseResult::Value(value),
+        Ok(Some(Err(err))) => CaseResult::rejected(err),
         // Another form of the operation.
-        Ok(None) | Err(_) => Answer::Unknown,
+        Ok(None) | Err(_) => CaseResult::Unsupported,
     }
 }
 
@@ -37,8 +37,8 @@ struct Restart {
 }
 
 impl Restart {
-    fn run(&self) -> Option<Result<Value, Broken>> {
-        let fate: Fate = match self.exit {
+    fn run(&self) -> Option<Result<Value, SimError>> {
+        let exit_code: ExitCodeFn = match self.exit {
             0 => |_, _| Some(0),
             _ => |_, _| Some(1),
         };
@@ -51,13 +51,13 @@ impl Restart {
             _ => return None,
         });
         restart.max_attempts = self.max_attempts;
-        Some(restarts(spec, fate))
+        Some(run_restarts(spec, exit_code))
     }
 }
 
-fn restarts(spec: ServiceSpec, fate: Fate) -> Result<Value, Broken> {
-    let mut world = World::new(spec, fate)?;
-    world.live(LONG)?;
+fn run_restarts(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimError> {
+    let mut world = World::new(spec, exit_code)?;
+    world.advance(SETTLE_TIME)?;
     let restarts = world.started().saturating_sub(1);
     Ok(json!({"restarted": restarts > 0, "restarts": restarts}))
 }
@@ -86,7 +86,7 @@ fn one() -> u64 {
 }
 
 impl Update {
-    fn run(&self) -> Option<Result<Value, Broken>> {
+    fn run(&self) -> Option<Result<Value, SimError>> {
         let mut spec = service();
         let replicas = self.replicas;
         spec.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
@@ -104,37 +104,37 @@ impl Update {
             "pause" | "" => FailureAction::FailurePause,
             _ => return None,
         });
-        let fate: Fate =
+        let exit_code: ExitCodeFn =
             match (self.new_image_always_fails, self.new_image_always_fails_after_first) {
                 (true, _) => |_, image| (image == NEW).then_some(1),
                 (_, true) => |nth, image| (image == NEW && nth > 1).then_some(1),
                 _ => |_, _| None,
             };
-        Some(updated(spec, fate))
+        Some(run_update(spec, exit_code))
     }
 }
 
-fn updated(spec: ServiceSpec, fate: Fate) -> Result<Value, Broken> {
-    let mut world = World::new(spec, fate)?;
-    world.live(LONG)?;
-    (world.most_running, world.states) = (0, Vec::new());
+fn run_update(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimError> {
+    let mut world = World::new(spec, exit_code)?;
+    world.advance(SETTLE_TIME)?;
+    (world.max_running, world.states) = (0, Vec::new());
     world.update()?;
-    world.live(LONG * 10)?;
+    world.advance(SETTLE_TIME * 10)?;
     let image = match world.image().as_str() {
         OLD => "old".to_owned(),
         NEW => "new".to_owned(),
         other => other.to_owned(),
     };
-    let states: Vec<&str> = world.states.iter().map(|state| name(*state)).collect();
+    let states: Vec<&str> = world.states.iter().map(|state| state_name(*state)).collect();
     Ok(json!({
         "update_state_sequence": states,
         "final_state": states.last(),
         "final_image": image,
-        "max_running_during_update": world.most_running,
+        "max_running_during_update": world.max_running,
     }))
 }
 
-fn name(state: i32) -> &'static str {
+fn state_name(state: i32) -> &'static str {
     match UpdateState::try_from(state) {
         Ok(UpdateState::Updating) => "updating",
         Ok(UpdateState::UpdatePaused) => "paused",

@@ -32,7 +32,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use case::{Answer, Case};
+use case::{Case, CaseResult};
 
 /// Cases that we answer otherwise on purpose, one list item each: `- id: reason`.
 const DEVIATIONS: &str = include_str!("deviations.md");
@@ -42,9 +42,9 @@ fn main() -> ExitCode {
     if files.is_empty() {
         return fail("usage: conformance FILE|FOLDER…");
     }
-    let mut score = Score::default();
+    let mut report = Report::default();
     for file in files {
-        match score.run_stacks(Path::new(&file)) {
+        match report.run_stacks(Path::new(&file)) {
             Ok(0) if Path::new(&file).is_dir() => return fail(&format!("{file}: no stack files")),
             Ok(0) => {}
             Ok(_) => continue,
@@ -54,17 +54,17 @@ fn main() -> ExitCode {
             Ok(text) => text,
             Err(error) => return fail(&format!("cannot read {file}: {error}")),
         };
-        if let Err(error) = score.run(&text) {
+        if let Err(error) = report.run(&text) {
             return fail(&format!("{file}: {error}"));
         }
     }
     let mut out = std::io::stdout().lock();
-    let mut lines = score.stacks.iter().chain(&score.failures);
+    let mut lines = report.stacks.iter().chain(&report.failures);
     let printed = lines.try_for_each(|line| writeln!(out, "{line}"));
-    if printed.and_then(|()| writeln!(out, "{}", score.sum())).is_err() {
+    if printed.and_then(|()| writeln!(out, "{}", report.summary())).is_err() {
         return ExitCode::FAILURE;
     }
-    if score.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if report.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn fail(reason: &str) -> ExitCode {
@@ -74,7 +74,7 @@ fn fail(reason: &str) -> ExitCode {
 
 /// What came of the cases so far.
 #[derive(Default)]
-struct Score {
+struct Report {
     passed: usize,
     skipped: usize,
     failures: Vec<String>,
@@ -82,7 +82,7 @@ struct Score {
     stacks: Vec<String>,
 }
 
-impl Score {
+impl Report {
     /// Runs every line of `text`. An error names the line that is no case.
     fn run(&mut self, text: &str) -> Result<(), String> {
         let deviations = deviations();
@@ -93,7 +93,7 @@ impl Score {
                 self.skipped += 1;
                 continue;
             }
-            match case.judge(answer(&case)) {
+            match case.check(evaluate(&case)) {
                 None => self.skipped += 1,
                 Some(Ok(())) => self.passed += 1,
                 Some(Err(line)) => self.failures.push(line),
@@ -104,10 +104,10 @@ impl Score {
 
     /// Tries the stack files that `path` names, and says how many there are.
     fn run_stacks(&mut self, path: &Path) -> Result<usize, String> {
-        let about = |file: &Path, error: String| format!("{}: {error}", file.display());
-        let files = stack::files(path).map_err(|error| about(path, error.to_string()))?;
+        let with_path = |file: &Path, error: String| format!("{}: {error}", file.display());
+        let files = stack::files(path).map_err(|error| with_path(path, error.to_string()))?;
         for file in &files {
-            let outcome = stack::judge(file).map_err(|error| about(file, error))?;
+            let outcome = stack::check(file).map_err(|error| with_path(file, error))?;
             self.stacks.push(outcome.line);
             match outcome.verdict {
                 None => self.skipped += 1,
@@ -118,7 +118,7 @@ impl Score {
         Ok(files.len())
     }
 
-    fn sum(&self) -> String {
+    fn summary(&self) -> String {
         let (passed, failed) = (self.passed, self.failures.len());
         format!("conformance: {passed} passed, {failed} failed, {} skipped", self.skipped)
     }
@@ -130,16 +130,16 @@ fn deviations() -> BTreeSet<&'static str> {
 }
 
 /// What we make of a case.
-fn answer(case: &Case) -> Answer {
+fn evaluate(case: &Case) -> CaseResult {
     let (family, _) = case.op.split_once('.').unwrap_or((&case.op, ""));
     match family {
-        "constraint" => constraint::answer(case),
-        "generic" | "schedule" => schedule::answer(case),
-        "compose" | "volume" => compose::answer(case),
-        "ports" => allocation::answer(case),
-        "service" | "raft" => spec::answer(case),
-        "restart" | "update" | "global" | "history" => lifecycle::answer(case),
-        _ => value::answer(case),
+        "constraint" => constraint::evaluate(case),
+        "generic" | "schedule" => schedule::evaluate(case),
+        "compose" | "volume" => compose::evaluate(case),
+        "ports" => allocation::evaluate(case),
+        "service" | "raft" => spec::evaluate(case),
+        "restart" | "update" | "global" | "history" => lifecycle::evaluate(case),
+        _ => value::evaluate(case),
     }
 }
 
@@ -148,24 +148,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sample_cases_pass() {
-        let mut score = Score::default();
-        score.run(include_str!("cases.jsonl")).unwrap();
-        assert_eq!(score.failures, Vec::<String>::new());
-        assert!(score.passed > 0);
+    fn sample_cases_pass() {
+        let mut report = Report::default();
+        report.run(include_str!("cases.jsonl")).unwrap();
+        assert_eq!(report.failures, Vec::<String>::new());
+        assert!(report.passed > 0);
     }
 
     #[test]
-    fn the_sample_stacks_come_to_what_they_say() {
-        let mut score = Score::default();
+    fn sample_stacks_match_expectations() {
+        let mut report = Report::default();
         let stacks = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/stacks");
-        assert!(score.run_stacks(&stacks).unwrap() > 0);
-        assert_eq!(score.failures, Vec::<String>::new());
-        assert_eq!(score.skipped, 0, "each says what it expects");
+        assert!(report.run_stacks(&stacks).unwrap() > 0);
+        assert_eq!(report.failures, Vec::<String>::new());
+        assert_eq!(report.skipped, 0, "each says what it expects");
     }
 
     #[test]
-    fn every_deviation_says_why() {
+    fn every_deviation_has_reason() {
         for item in DEVIATIONS.lines().filter_map(|line| line.strip_prefix("- ")) {
             let reason = item.split_once(": ").map(|(_, reason)| reason.trim());
             assert!(reason.is_some_and(|reason| reason.len() > 20), "{item}");
@@ -173,15 +173,16 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_answer_is_a_failure_and_an_unknown_operation_is_skipped() {
-        let mut score = Score::default();
-        let wrong = r#"{"id":"a","op":"duration.parse","input":"10s","expect":{"ok":true,"ns":1}}"#;
+    fn fails_wrong_result_and_skips_unknown_operation() {
+        let mut report = Report::default();
+        let mismatch =
+            r#"{"id":"a","op":"duration.parse","input":"10s","expect":{"ok":true,"ns":1}}"#;
         let unknown = r#"{"id":"b","op":"no.such","input":1,"expect":2}"#;
-        score.run(&format!("{wrong}\n{unknown}\n")).unwrap();
+        report.run(&format!("{mismatch}\n{unknown}\n")).unwrap();
         assert_eq!(
-            score.failures,
+            report.failures,
             ["a: expected {\"ns\":1,\"ok\":true}, got {\"ns\":10000000000,\"ok\":true}"]
         );
-        assert_eq!(score.sum(), "conformance: 0 passed, 1 failed, 1 skipped");
+        assert_eq!(report.summary(), "conformance: 0 passed, 1 failed, 1 skipped");
     }
 }

@@ -8,33 +8,33 @@ use swarm_api::{
     GenericResource, Node, NodeState, Placement, PlacementPreference, Platform, Resources, Task,
     TaskSpec, TaskState, resource,
 };
-use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, place};
+use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, schedule};
 
-use crate::case::{Answer, Case};
+use crate::case::{Case, CaseResult};
 
 /// Any moment will do: no task of a case has failed.
 const NOW: i64 = 1_000_000_000;
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
-        "generic.fits" => fits(case).unwrap_or(Answer::Unknown),
+        "generic.fits" => fits(case).unwrap_or(CaseResult::Unsupported),
         "schedule" => match Cluster::deserialize(&case.input) {
-            Ok(cluster) => Answer::Is(cluster.placed()),
-            Err(_) => Answer::Unknown,
+            Ok(cluster) => CaseResult::Value(cluster.schedule()),
+            Err(_) => CaseResult::Unsupported,
         },
-        _ => Answer::Unknown,
+        _ => CaseResult::Unsupported,
     }
 }
 
-fn fits(case: &Case) -> Option<Answer> {
-    let side = |key: &str| case.input.get(key).and_then(Value::as_object).map(generic);
-    let fits = resource::fits(&side("reserve")?, &side("node")?);
-    Some(Answer::Is(json!(fits)))
+fn fits(case: &Case) -> Option<CaseResult> {
+    let resources = |key: &str| case.input.get(key).and_then(Value::as_object).map(generic);
+    let fits = resource::fits(&resources("reserve")?, &resources("node")?);
+    Some(CaseResult::Value(json!(fits)))
 }
 
 /// `{"gpu": 2}` or `{"gpu": ["g0", "g1"]}`
 fn generic(kinds: &Map<String, Value>) -> Vec<GenericResource> {
-    let one = |(kind, amount): (&String, &Value)| {
+    let parse = |(kind, amount): (&String, &Value)| {
         let names = amount.as_array().into_iter().flatten();
         GenericResource {
             kind: kind.clone(),
@@ -42,7 +42,7 @@ fn generic(kinds: &Map<String, Value>) -> Vec<GenericResource> {
             names: names.filter_map(Value::as_str).map(str::to_owned).collect(),
         }
     };
-    kinds.iter().map(one).collect()
+    kinds.iter().map(parse).collect()
 }
 
 #[derive(Deserialize)]
@@ -55,7 +55,7 @@ struct Cluster {
     /// Of each task that runs.
     #[serde(default)]
     reserve_memory: i64,
-    place: Vec<Wanted>,
+    place: Vec<PlacementRequest>,
 }
 
 #[derive(Deserialize)]
@@ -67,7 +67,7 @@ enum Nodes {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct PlacementRequest {
     service: String,
     replicas: usize,
     #[serde(default)]
@@ -87,28 +87,28 @@ struct Wanted {
 impl Cluster {
     /// Tasks per node: of each service (`s1`), those new (`s1_added`), the node of a single one (`on`), and how many have
     /// none (`pending`).
-    fn placed(&self) -> Value {
+    fn schedule(&self) -> Value {
         let mut cluster = self.view();
         let mut result = Map::new();
         let mut pending = 0;
-        for wanted in &self.place {
+        for request in &self.place {
             let mut added: BTreeMap<String, usize> = BTreeMap::new();
-            for outcome in wanted.place(&mut cluster) {
+            for outcome in request.schedule(&mut cluster) {
                 match outcome {
-                    Outcome::Node(node) | Outcome::After { node_id: node, .. } => {
+                    Outcome::Node(node) | Outcome::StopFirst { node_id: node, .. } => {
                         *added.entry(node).or_default() += 1;
                     }
                     Outcome::Unschedulable(_) | Outcome::Preempt(_) => pending += 1,
                 }
             }
-            let mut all = self.running.get(&wanted.service).cloned().unwrap_or_default();
+            let mut all = self.running.get(&request.service).cloned().unwrap_or_default();
             all.retain(|_, count| *count > 0);
             added.iter().for_each(|(node, count)| *all.entry(node.clone()).or_default() += count);
             if let (1, Some(node)) = (added.len(), added.keys().next()) {
                 result.insert("on".into(), json!(node));
             }
-            result.insert(wanted.service.clone(), json!(all));
-            result.insert(format!("{}_added", wanted.service), json!(added));
+            result.insert(request.service.clone(), json!(all));
+            result.insert(format!("{}_added", request.service), json!(added));
         }
         result.insert("pending".into(), json!(pending));
         Value::Object(result)
@@ -118,17 +118,17 @@ impl Cluster {
         let mut view = ClusterView::default();
         match &self.nodes {
             Nodes::Names(names) => {
-                names.iter().for_each(|name| view.put_node(node(name, &Map::new())));
+                names.iter().for_each(|name| view.put_node(ready_node(name, &Map::new())));
             }
             Nodes::Described(nodes) => {
-                nodes.iter().for_each(|(name, said)| view.put_node(node(name, said)));
+                nodes.iter().for_each(|(name, attrs)| view.put_node(ready_node(name, attrs)));
             }
         }
-        let spec = reserving(self.reserve_memory, 0);
+        let spec = spec_with_reservations(self.reserve_memory, 0);
         for (service, nodes) in &self.running {
             for (node, count) in nodes {
                 for n in 0..*count {
-                    view.put_task(&running(service, node, n, &spec));
+                    view.put_task(&running_task(service, node, n, &spec));
                 }
             }
         }
@@ -136,9 +136,10 @@ impl Cluster {
     }
 }
 
-impl Wanted {
-    fn place(&self, cluster: &mut ClusterView) -> Vec<Outcome> {
-        let mut spec = reserving(self.reserve_memory, (self.reserve_cpus * 1e9) as i64);
+impl PlacementRequest {
+    fn schedule(&self, cluster: &mut ClusterView) -> Vec<Outcome> {
+        let mut spec =
+            spec_with_reservations(self.reserve_memory, (self.reserve_cpus * 1e9) as i64);
         let preference = |spread: &String| PlacementPreference { spread: spread.clone() };
         spec.placement = Some(Placement {
             preferences: self.spread.iter().map(preference).collect(),
@@ -158,11 +159,11 @@ impl Wanted {
             network_drivers: Vec::new(),
             tasks,
         };
-        place(cluster, &[group], NOW).into_iter().map(|decision| decision.outcome).collect()
+        schedule(cluster, &[group], NOW).into_iter().map(|decision| decision.outcome).collect()
     }
 }
 
-fn reserving(memory_bytes: i64, nano_cpus: i64) -> TaskSpec {
+fn spec_with_reservations(memory_bytes: i64, nano_cpus: i64) -> TaskSpec {
     let mut spec = TaskSpec::default();
     let reserved = Resources { memory_bytes, nano_cpus, ..Resources::default() };
     spec.resources.get_or_insert_default().reservations = Some(reserved);
@@ -170,7 +171,7 @@ fn reserving(memory_bytes: i64, nano_cpus: i64) -> TaskSpec {
 }
 
 /// A node that is ready. What it does not say it has plenty of; keys that are no property are its labels.
-fn node(name: &str, said: &Map<String, Value>) -> Node {
+fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
     let mut node = Node { id: name.to_owned(), ..Node::default() };
     node.status.get_or_insert_default().set_state(NodeState::NodeReady);
     let labels = &mut node.spec.get_or_insert_default().annotations.get_or_insert_default().labels;
@@ -178,7 +179,7 @@ fn node(name: &str, said: &Map<String, Value>) -> Node {
     name.clone_into(&mut description.hostname);
     let resources = description.resources.get_or_insert_default();
     (resources.memory_bytes, resources.nano_cpus) = (i64::MAX / 2, i64::MAX / 2);
-    for (key, value) in said {
+    for (key, value) in attrs {
         match (key.as_str(), value) {
             ("memory", Value::Number(bytes)) => {
                 resources.memory_bytes = bytes.as_i64().unwrap_or(0);
@@ -203,7 +204,7 @@ fn platform(text: &str) -> Platform {
     Platform { os: os.to_owned(), architecture: architecture.to_owned() }
 }
 
-fn running(service: &str, node: &str, number: usize, spec: &TaskSpec) -> Task {
+fn running_task(service: &str, node: &str, number: usize, spec: &TaskSpec) -> Task {
     let mut task = Task {
         id: format!("{service}-{node}-{number:04}"),
         service_id: service.to_owned(),

@@ -15,25 +15,25 @@ use swarm_manager::raft::managers::Managers;
 use swarm_raft_store::{Store, StoreError};
 use tonic::{Code, Request, Status};
 
-use crate::case::{Answer, Case};
+use crate::case::{Case, CaseResult};
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
-        "service.spec_valid" => sound(&case.input).unwrap_or(Answer::Unknown),
-        "raft.tolerates" => tolerated(&case.input).unwrap_or(Answer::Unknown),
-        _ => Answer::Unknown,
+        "service.spec_valid" => validate_spec(&case.input).unwrap_or(CaseResult::Unsupported),
+        "raft.tolerates" => fault_tolerance(&case.input).unwrap_or(CaseResult::Unsupported),
+        _ => CaseResult::Unsupported,
     }
 }
 
-fn tolerated(input: &Value) -> Option<Answer> {
+fn fault_tolerance(input: &Value) -> Option<CaseResult> {
     let managers = usize::try_from(input.get("managers")?.as_u64()?).ok()?;
-    Some(Answer::Is(json!({"failures": managers.saturating_sub(quorum_of(managers))})))
+    Some(CaseResult::Value(json!({"failures": managers.saturating_sub(quorum_of(managers))})))
 }
 
 /// A door of a new cluster with the secrets `A` and `B`.
-pub fn door() -> Option<Control> {
+pub fn new_control() -> Option<Control> {
     let store = Store::standalone();
-    let made = store.transact(0, |tx| {
+    let init = store.transact(0, |tx| {
         tx.create(Cluster {
             id: "cluster".into(),
             spec: Some(ClusterSpec { annotations: named("default"), ..ClusterSpec::default() }),
@@ -49,7 +49,7 @@ pub fn door() -> Option<Control> {
         }
         Ok::<_, StoreError>(())
     });
-    block_on(made).ok()?;
+    block_on(init).ok()?;
     Some(Control::new(store, Managers::Standalone, Clock::system()))
 }
 
@@ -58,14 +58,14 @@ pub fn named(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
-pub fn create(door: &Control, spec: ServiceSpec) -> Result<(), Status> {
+pub fn create(control: &Control, spec: ServiceSpec) -> Result<(), Status> {
     let request = CreateServiceRequest { spec: Some(spec), ..CreateServiceRequest::default() };
-    block_on(door.create_service(Request::new(request))).map(|_| ())
+    block_on(control.create_service(Request::new(request))).map(|_| ())
 }
 
-fn told(result: Result<(), Status>) -> Answer {
+fn to_case_result(result: Result<(), Status>) -> CaseResult {
     match result {
-        Ok(()) => Answer::Is(json!({"ok": true})),
+        Ok(()) => CaseResult::Value(json!({"ok": true})),
         Err(status) => {
             let http = match status.code() {
                 Code::InvalidArgument => 400,
@@ -74,21 +74,21 @@ fn told(result: Result<(), Status>) -> Answer {
                 Code::Unimplemented => 501,
                 _ => 500,
             };
-            Answer::refused(status.message()).with("http_status", http)
+            CaseResult::rejected(status.message()).with("http_status", http)
         }
     }
 }
 
 /// A port, with the keys of Docker's specs or those of the cases.
-pub fn port_of(given: &Value) -> Option<PortConfig> {
+pub fn parse_port(input: &Value) -> Option<PortConfig> {
     let number =
-        |key: &str| given.get(key).and_then(Value::as_u64).and_then(|n| u32::try_from(n).ok());
+        |key: &str| input.get(key).and_then(Value::as_u64).and_then(|n| u32::try_from(n).ok());
     let mut port = PortConfig {
         target: number("target").or(number("TargetPort")).unwrap_or(0),
         published: number("published").or(number("PublishedPort")).unwrap_or(0),
         ..PortConfig::default()
     };
-    let text = |keys: [&str; 2]| keys.iter().find_map(|key| given.get(*key)?.as_str());
+    let text = |keys: [&str; 2]| keys.iter().find_map(|key| input.get(*key)?.as_str());
     if let Some(protocol) = text(["protocol", "Protocol"]) {
         port.set_protocol(port::parse_protocol(protocol).ok()?);
     }
@@ -101,7 +101,7 @@ pub fn port_of(given: &Value) -> Option<PortConfig> {
 }
 
 /// A service with no more than it needs.
-pub fn minimal(name: &str) -> ServiceSpec {
+pub fn minimal_spec(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { annotations: named(name), ..ServiceSpec::default() };
     spec.task.get_or_insert_default().container =
         Some(ContainerSpec { image: "img".into(), ..ContainerSpec::default() });
@@ -109,101 +109,103 @@ pub fn minimal(name: &str) -> ServiceSpec {
 }
 
 /// Whether the managers accept a service spec in Docker's format. `None` if it has a member that is not read here.
-fn sound(input: &Value) -> Option<Answer> {
-    let mut spec = minimal("case");
+fn validate_spec(input: &Value) -> Option<CaseResult> {
+    let mut spec = minimal_spec("case");
     for (key, value) in input.as_object()? {
         match key.as_str() {
             "Name" => spec.annotations = named(value.as_str()?),
             "Resources" => {
                 let resources = spec.task.get_or_insert_default().resources.get_or_insert_default();
-                resources.limits = value.get("Limits").map(amounts);
-                resources.reservations = value.get("Reservations").map(amounts);
+                resources.limits = value.get("Limits").map(parse_resources);
+                resources.reservations = value.get("Reservations").map(parse_resources);
             }
-            "UpdateConfig" => spec.update = Some(update(value)),
-            "RollbackConfig" => spec.rollback = Some(update(value)),
-            "RestartPolicy" => spec.task.get_or_insert_default().restart = Some(restart(value)),
-            "EndpointSpec" => spec.endpoint = Some(endpoint(value)?),
+            "UpdateConfig" => spec.update = Some(parse_update(value)),
+            "RollbackConfig" => spec.rollback = Some(parse_update(value)),
+            "RestartPolicy" => {
+                spec.task.get_or_insert_default().restart = Some(parse_restart(value))
+            }
+            "EndpointSpec" => spec.endpoint = Some(parse_endpoint(value)?),
             "ContainerSpec" => {
-                spec.task.get_or_insert_default().container = Some(container(value)?)
+                spec.task.get_or_insert_default().container = Some(parse_container(value)?)
             }
             _ => return None,
         }
     }
-    Some(told(create(&door()?, spec)))
+    Some(to_case_result(create(&new_control()?, spec)))
 }
 
-fn integer(given: &Value, key: &str) -> i64 {
-    given.get(key).and_then(Value::as_i64).unwrap_or(0)
+fn integer(input: &Value, key: &str) -> i64 {
+    input.get(key).and_then(Value::as_i64).unwrap_or(0)
 }
 
-fn amounts(given: &Value) -> Resources {
+fn parse_resources(input: &Value) -> Resources {
     Resources {
-        nano_cpus: integer(given, "NanoCPUs"),
-        memory_bytes: integer(given, "MemoryBytes"),
-        pids: integer(given, "Pids"),
+        nano_cpus: integer(input, "NanoCPUs"),
+        memory_bytes: integer(input, "MemoryBytes"),
+        pids: integer(input, "Pids"),
         ..Resources::default()
     }
 }
 
-fn nanos(given: &Value, key: &str) -> Option<prost_types::Duration> {
-    let nanos = given.get(key)?.as_i64()?;
+fn parse_duration(input: &Value, key: &str) -> Option<prost_types::Duration> {
+    let nanos = input.get(key)?.as_i64()?;
     let (seconds, rest) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
     Some(prost_types::Duration { seconds, nanos: i32::try_from(rest).ok()? })
 }
 
-fn update(given: &Value) -> UpdateConfig {
+fn parse_update(input: &Value) -> UpdateConfig {
     UpdateConfig {
-        parallelism: given.get("Parallelism").and_then(Value::as_u64).unwrap_or(0),
-        delay: nanos(given, "Delay"),
-        monitor: nanos(given, "Monitor"),
-        max_failure_ratio: given.get("MaxFailureRatio").and_then(Value::as_f64).unwrap_or(0.0)
+        parallelism: input.get("Parallelism").and_then(Value::as_u64).unwrap_or(0),
+        delay: parse_duration(input, "Delay"),
+        monitor: parse_duration(input, "Monitor"),
+        max_failure_ratio: input.get("MaxFailureRatio").and_then(Value::as_f64).unwrap_or(0.0)
             as f32,
         ..UpdateConfig::default()
     }
 }
 
-fn restart(given: &Value) -> RestartPolicy {
+fn parse_restart(input: &Value) -> RestartPolicy {
     RestartPolicy {
-        delay: nanos(given, "Delay"),
-        window: nanos(given, "Window"),
+        delay: parse_duration(input, "Delay"),
+        window: parse_duration(input, "Window"),
         ..RestartPolicy::default()
     }
 }
 
-fn endpoint(given: &Value) -> Option<EndpointSpec> {
+fn parse_endpoint(input: &Value) -> Option<EndpointSpec> {
     let mut endpoint = EndpointSpec::default();
-    endpoint.set_mode(match given.get("Mode").and_then(Value::as_str) {
+    endpoint.set_mode(match input.get("Mode").and_then(Value::as_str) {
         Some("dnsrr") => EndpointMode::Dnsrr,
         Some("vip") | None => EndpointMode::Vip,
         Some(_) => return None,
     });
-    let ports = given.get("Ports").and_then(Value::as_array).into_iter().flatten();
-    endpoint.ports = ports.map(port_of).collect::<Option<_>>()?;
+    let ports = input.get("Ports").and_then(Value::as_array).into_iter().flatten();
+    endpoint.ports = ports.map(parse_port).collect::<Option<_>>()?;
     Some(endpoint)
 }
 
-fn container(given: &Value) -> Option<ContainerSpec> {
-    let text = |from: &Value, key: &str| {
-        from.get(key).and_then(Value::as_str).unwrap_or_default().to_owned()
+fn parse_container(input: &Value) -> Option<ContainerSpec> {
+    let text = |object: &Value, key: &str| {
+        object.get(key).and_then(Value::as_str).unwrap_or_default().to_owned()
     };
-    let list = |key: &str| given.get(key).and_then(Value::as_array).into_iter().flatten();
-    let mount = |from: &Value| {
-        let kind = match text(from, "Type").as_str() {
+    let list = |key: &str| input.get(key).and_then(Value::as_array).into_iter().flatten();
+    let mount = |object: &Value| {
+        let kind = match text(object, "Type").as_str() {
             "bind" => mount::Type::Bind,
             "tmpfs" => mount::Type::Tmpfs,
             "volume" | "" => mount::Type::Volume,
             _ => return None,
         };
-        let (source, target) = (text(from, "Source"), text(from, "Target"));
+        let (source, target) = (text(object, "Source"), text(object, "Target"));
         Some(Mount { r#type: kind.into(), source, target, ..Mount::default() })
     };
-    let secret = |from: &Value| SecretReference {
-        secret_id: text(from, "id"),
-        secret_name: text(from, "id"),
-        file: Some(FileTarget { name: text(from, "File"), ..FileTarget::default() }),
+    let secret = |object: &Value| SecretReference {
+        secret_id: text(object, "id"),
+        secret_name: text(object, "id"),
+        file: Some(FileTarget { name: text(object, "File"), ..FileTarget::default() }),
     };
     Some(ContainerSpec {
-        image: text(given, "Image"),
+        image: text(input, "Image"),
         mounts: list("Mounts").map(mount).collect::<Option<_>>()?,
         secrets: list("Secrets").map(secret).collect(),
         ..ContainerSpec::default()

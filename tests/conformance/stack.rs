@@ -18,8 +18,8 @@ use swarm_compose::{Source, Stack};
 use swarm_manager::control::Control;
 use tonic::{Request, Status};
 
-use crate::case::{Answer, Case};
-use crate::spec::{create, door, named};
+use crate::case::{Case, CaseResult};
+use crate::spec::{create, named, new_control};
 
 /// Name under which the stacks are read.
 const STACK: &str = "stack";
@@ -46,44 +46,44 @@ pub struct Outcome {
 }
 
 /// Reads the file and asks the managers' door. An error says what is wrong with its comments.
-pub fn judge(path: &Path) -> Result<Outcome, String> {
+pub fn check(path: &Path) -> Result<Outcome, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let said = |key: &str| -> Result<Option<Value>, String> {
+    let directive = |key: &str| -> Result<Option<Value>, String> {
         let text = text.trim_start_matches('\u{feff}');
         let mut lines = text.lines().map_while(|line| line.strip_prefix("# "));
-        let found = lines.find_map(|line| line.strip_prefix(key));
-        found.map(|json| serde_json::from_str(json).map_err(|e| format!("{key}{e}"))).transpose()
+        let value = lines.find_map(|line| line.strip_prefix(key));
+        value.map(|json| serde_json::from_str(json).map_err(|e| format!("{key}{e}"))).transpose()
     };
-    let env = said("env: ")?.map(serde_json::from_value).transpose();
+    let env = directive("env: ")?.map(serde_json::from_value).transpose();
     let env: BTreeMap<String, String> = env.map_err(|e| e.to_string())?.unwrap_or_default();
-    let more = said("more: ")?.map(serde_json::from_value).transpose();
-    let more: Vec<String> = more.map_err(|e| e.to_string())?.unwrap_or_default();
-    let more = more.iter().map(|name| Source::File(path.with_file_name(name)));
-    let sources: Vec<Source> = [Source::File(path.to_owned())].into_iter().chain(more).collect();
+    let extra = directive("more: ")?.map(serde_json::from_value).transpose();
+    let extra: Vec<String> = extra.map_err(|e| e.to_string())?.unwrap_or_default();
+    let extra = extra.iter().map(|name| Source::File(path.with_file_name(name)));
+    let sources: Vec<Source> = [Source::File(path.to_owned())].into_iter().chain(extra).collect();
     let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let deployed = swarm_compose::load(&sources, &env, STACK)
         .map_err(|errors| errors.to_string())
-        .and_then(|stack| accepted(&stack).map(|()| stack).map_err(|s| s.message().to_owned()));
-    let (line, answer) = match deployed {
-        Ok(stack) => (format!("{id}: deployable"), Answer::Is(shown(&stack))),
+        .and_then(|stack| deploy(&stack).map(|()| stack).map_err(|s| s.message().to_owned()));
+    let (line, result) = match deployed {
+        Ok(stack) => (format!("{id}: deployable"), CaseResult::Value(stack_to_json(&stack))),
         Err(reason) => {
             let line = format!("{id}: refused: {}", reason.replace('\n', "; "));
-            (line, Answer::refused(reason))
+            (line, CaseResult::rejected(reason))
         }
     };
-    let verdict = said("expect: ")?.and_then(|expect| {
+    let verdict = directive("expect: ")?.and_then(|expect| {
         let case = Case { id, op: "stack".into(), input: Value::Null, expect };
-        case.judge(answer)
+        case.check(result)
     });
     Ok(Outcome { line, verdict })
 }
 
 /// Makes everything through `manager::control` in a new cluster, which has what is external.
-fn accepted(stack: &Stack) -> Result<(), Status> {
-    let door = door().ok_or_else(|| Status::internal("the cluster could not be made"))?;
+fn deploy(stack: &Stack) -> Result<(), Status> {
+    let control = new_control().ok_or_else(|| Status::internal("the cluster could not be made"))?;
     for network in &stack.networks {
         if !name::is_node_network(&network.name) {
-            network_made(&door, network.spec.clone())?;
+            create_network(&control, network.spec.clone())?;
         }
     }
     for secret in &stack.secrets {
@@ -92,7 +92,7 @@ fn accepted(stack: &Stack) -> Result<(), Status> {
             spec = SecretSpec { annotations: named(&secret.name), data: b"x".into(), ..spec };
         }
         let request = CreateSecretRequest { spec: Some(spec) };
-        block_on(door.create_secret(Request::new(request)))?;
+        block_on(control.create_secret(Request::new(request)))?;
     }
     for config in &stack.configs {
         let mut spec = config.spec.clone();
@@ -100,22 +100,22 @@ fn accepted(stack: &Stack) -> Result<(), Status> {
             spec = ConfigSpec { annotations: named(&config.name), data: b"x".into(), ..spec };
         }
         let request = CreateConfigRequest { spec: Some(spec) };
-        block_on(door.create_config(Request::new(request)))?;
+        block_on(control.create_config(Request::new(request)))?;
     }
-    stack.services.iter().try_for_each(|service| create(&door, service.spec.clone()))
+    stack.services.iter().try_for_each(|service| create(&control, service.spec.clone()))
 }
 
-fn network_made(door: &Control, mut spec: NetworkSpec) -> Result<(), Status> {
+fn create_network(control: &Control, mut spec: NetworkSpec) -> Result<(), Status> {
     if spec.driver.is_empty() {
         spec.driver = "overlay".into();
     }
     let request = CreateNetworkRequest { spec: Some(spec) };
-    block_on(door.create_network(Request::new(request))).map(drop)
+    block_on(control.create_network(Request::new(request))).map(drop)
 }
 
 /// What a stack comes to, as far as expectations speak of it.
-fn shown(stack: &Stack) -> Value {
-    let services = stack.services.iter().map(|s| (s.key.clone(), service(&s.spec)));
+fn stack_to_json(stack: &Stack) -> Value {
+    let services = stack.services.iter().map(|s| (s.key.clone(), service_to_json(&s.spec)));
     let networks = stack.networks.iter().map(|n| {
         (
             n.key.clone(),
@@ -135,7 +135,7 @@ fn shown(stack: &Stack) -> Value {
     })
 }
 
-fn service(spec: &ServiceSpec) -> Value {
+fn service_to_json(spec: &ServiceSpec) -> Value {
     let labels = spec.annotations.clone().unwrap_or_default().labels;
     let task = spec.task.clone().unwrap_or_default();
     let container = task.container.unwrap_or_default();
@@ -143,7 +143,7 @@ fn service(spec: &ServiceSpec) -> Value {
     let env = container.env.iter().map(|entry| entry.split_once('=').unwrap_or((entry, "")));
     let env: BTreeMap<&str, &str> = env.collect();
     let ports = spec.endpoint.as_ref().map(|endpoint| endpoint.ports.as_slice());
-    let ports: Vec<String> = ports.unwrap_or_default().iter().map(port).collect();
+    let ports: Vec<String> = ports.unwrap_or_default().iter().map(format_port).collect();
     json!({
         "image": container.image,
         "entrypoint": container.command,
@@ -153,7 +153,7 @@ fn service(spec: &ServiceSpec) -> Value {
         "hosts": container.hosts,
         "labels": labels,
         "container_labels": container.labels,
-        "mounts": container.mounts.iter().map(mounted).collect::<Vec<_>>(),
+        "mounts": container.mounts.iter().map(mount_to_json).collect::<Vec<_>>(),
         "networks": task.networks.iter().map(|n| n.target.clone()).collect::<Vec<_>>(),
         "ports": ports,
         "spread": placement.preferences.iter().map(|p| p.spread.clone()).collect::<Vec<_>>(),
@@ -163,13 +163,13 @@ fn service(spec: &ServiceSpec) -> Value {
 }
 
 /// `ingress 8080:80/tcp`
-fn port(port: &PortConfig) -> String {
+fn format_port(port: &PortConfig) -> String {
     let protocol = swarm_api::port::protocol_name(port.protocol());
     let mode = swarm_api::port::mode_name(port);
     format!("{mode} {}:{}/{protocol}", port.published, port.target)
 }
 
-fn mounted(mount: &Mount) -> Value {
+fn mount_to_json(mount: &Mount) -> Value {
     let kind = match mount.r#type() {
         mount::Type::Volume => "volume",
         mount::Type::Bind => "bind",

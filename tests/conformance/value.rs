@@ -11,35 +11,45 @@ use swarm_api::template::{Context, Expander};
 use swarm_api::{Mount, PortConfig, PublishMode, duration, name, size};
 use swarm_ca::JoinToken;
 
-use crate::case::{Answer, Case};
+use crate::case::{Case, CaseResult};
 
-pub fn answer(case: &Case) -> Answer {
+pub fn evaluate(case: &Case) -> CaseResult {
     let text = case.input_text();
     match case.op.as_str() {
-        "duration.parse" => Answer::parsed(duration::parse_nanos(text), |ns| json!({ "ns": ns })),
-        "duration.format" => number(case, |ns| duration::format(Duration::from_nanos(ns))),
-        "size.parse_ram" => Answer::parsed(size::parse_ram(text), |bytes| json!({"bytes": bytes})),
-        "size.format_binary" => number(case, size::format_binary),
-        "size.format_decimal" => number(case, size::format_decimal),
-        "name.service_valid" => Answer::Is(json!(name::service(text).is_ok())),
-        "name.secret_config_valid" => Answer::Is(json!(name::file(text).is_ok())),
-        "image.normalize" => Answer::parsed(ImageRef::parse(text), image),
-        "join_token.parse" => Answer::parsed(text.parse::<JoinToken>(), token),
-        "port.parse_short" => Answer::parsed(port::parse_short(text), |ports| ports_of(&ports)),
-        "port.parse_long" => Answer::parsed(port::parse_long(text), |port| ports_of(&[port])),
+        "duration.parse" => {
+            CaseResult::parsed(duration::parse_nanos(text), |ns| json!({ "ns": ns }))
+        }
+        "duration.format" => format_number(case, |ns| duration::format(Duration::from_nanos(ns))),
+        "size.parse_ram" => {
+            CaseResult::parsed(size::parse_ram(text), |bytes| json!({"bytes": bytes}))
+        }
+        "size.format_binary" => format_number(case, size::format_binary),
+        "size.format_decimal" => format_number(case, size::format_decimal),
+        "name.service_valid" => CaseResult::Value(json!(name::validate_service(text).is_ok())),
+        "name.secret_config_valid" => CaseResult::Value(json!(name::validate_file(text).is_ok())),
+        "image.normalize" => CaseResult::parsed(ImageRef::parse(text), image_to_json),
+        "join_token.parse" => CaseResult::parsed(text.parse::<JoinToken>(), token_to_json),
+        "port.parse_short" => {
+            CaseResult::parsed(port::parse_short(text), |ports| ports_to_json(&ports))
+        }
+        "port.parse_long" => {
+            CaseResult::parsed(port::parse_long(text), |port| ports_to_json(&[port]))
+        }
         "mount.parse_csv" => {
-            Answer::parsed(mount::parse_csv(text), |m| json!({"mount": shown(&m)}))
+            CaseResult::parsed(mount::parse_csv(text), |m| json!({"mount": mount_to_json(&m)}))
         }
         "template.expand" => expand(case),
-        _ => Answer::Unknown,
+        _ => CaseResult::Unsupported,
     }
 }
 
-fn number(case: &Case, format: impl Fn(u64) -> String) -> Answer {
-    case.input.as_u64().map_or(Answer::Unknown, |number| Answer::Is(json!(format(number))))
+fn format_number(case: &Case, format: impl Fn(u64) -> String) -> CaseResult {
+    case.input
+        .as_u64()
+        .map_or(CaseResult::Unsupported, |number| CaseResult::Value(json!(format(number))))
 }
 
-fn image(image: ImageRef) -> Value {
+fn image_to_json(image: ImageRef) -> Value {
     json!({
         "domain": image.domain,
         "path": image.path,
@@ -49,12 +59,12 @@ fn image(image: ImageRef) -> Value {
     })
 }
 
-fn token(token: JoinToken) -> Value {
+fn token_to_json(token: JoinToken) -> Value {
     let text = token.to_string();
     json!({"digest": token.digest(), "secret": text.rsplit('-').next()})
 }
 
-fn ports_of(ports: &[PortConfig]) -> Value {
+fn ports_to_json(ports: &[PortConfig]) -> Value {
     let port = |port: &PortConfig| {
         let mode = match port.mode() {
             PublishMode::Ingress => "ingress",
@@ -68,13 +78,13 @@ fn ports_of(ports: &[PortConfig]) -> Value {
 }
 
 /// What a mount says; what it leaves open is not there.
-fn shown(mount: &Mount) -> Value {
+fn mount_to_json(mount: &Mount) -> Value {
     let kind = match mount.r#type() {
         Type::Bind => "bind",
         Type::Volume => "volume",
         Type::Tmpfs => "tmpfs",
     };
-    let said = [
+    let fields = [
         ("source", json!(mount.source)),
         ("read_only", json!(mount.read_only)),
         ("propagation", json!(mount.bind_propagation)),
@@ -93,48 +103,48 @@ fn shown(mount: &Mount) -> Value {
         other => other.as_i64() == Some(0),
     };
     let mut keys: Map<String, Value> =
-        said.into_iter().filter(|(_, v)| !empty(v)).map(|(k, v)| (k.to_owned(), v)).collect();
+        fields.into_iter().filter(|(_, v)| !empty(v)).map(|(k, v)| (k.to_owned(), v)).collect();
     keys.insert("type".into(), json!(kind));
     keys.insert("target".into(), json!(mount.target));
     Value::Object(keys)
 }
 
-fn expand(case: &Case) -> Answer {
+fn expand(case: &Case) -> CaseResult {
     let (Some(field), Some(text)) = (case.text("field"), case.text("template")) else {
-        return Answer::Unknown;
+        return CaseResult::Unsupported;
     };
-    let context = context(case.input.get("context").unwrap_or(&Value::Null));
+    let context = parse_context(case.input.get("context").unwrap_or(&Value::Null));
     let expanded = match field {
         "Env" => Expander::new(&context).env(text),
         _ => Expander::new(&context).value(text),
     };
     match expanded {
-        Ok(text) => Answer::Is(json!(text)),
-        Err(error) => Answer::refused(error),
+        Ok(text) => CaseResult::Value(json!(text)),
+        Err(error) => CaseResult::rejected(error),
     }
 }
 
-fn context(given: &Value) -> Context {
-    let at = |path: &str| match given.pointer(path) {
+fn parse_context(input: &Value) -> Context {
+    let field = |path: &str| match input.pointer(path) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Number(number)) => number.to_string(),
         _ => String::new(),
     };
-    let labels: BTreeMap<String, String> = given
+    let labels: BTreeMap<String, String> = input
         .pointer("/service/labels")
         .and_then(|labels| serde_json::from_value(labels.clone()).ok())
         .unwrap_or_default();
-    let (service, task, slot) = (at("/service/name"), at("/task/id"), at("/task/slot"));
+    let (service, task, slot) = (field("/service/name"), field("/task/id"), field("/task/slot"));
     Context {
-        service_id: at("/service/id"),
+        service_id: field("/service/id"),
         service_labels: labels,
         task_name: format!("{service}.{slot}.{task}"),
         service_name: service,
         task_id: task,
         task_slot: slot,
-        node_id: at("/node/id"),
-        node_hostname: at("/node/hostname"),
-        os: at("/node/platform/os"),
-        architecture: at("/node/platform/architecture"),
+        node_id: field("/node/id"),
+        node_hostname: field("/node/hostname"),
+        os: field("/node/platform/os"),
+        architecture: field("/node/platform/architecture"),
     }
 }

@@ -22,32 +22,32 @@ pub const OLD: &str = "old:1";
 pub const NEW: &str = "new:1";
 
 /// How a task of an image ends.
-pub type Fate = fn(nth: usize, image: &str) -> Option<i32>;
+pub type ExitCodeFn = fn(nth: usize, image: &str) -> Option<i32>;
 
 /// The cluster and what was seen in it.
 pub struct World {
     store: Store,
     now: i64,
-    made: u64,
-    fate: Fate,
+    next_id: u64,
+    exit_code: ExitCodeFn,
     /// Ids of tasks that were started, in that order, with their images.
     started: Vec<(String, String)>,
-    ended: BTreeSet<String>,
+    exited: BTreeSet<String>,
     /// Most tasks that ran at once.
-    pub most_running: usize,
+    pub max_running: usize,
     /// States of the update, in the order they were seen.
     pub states: Vec<i32>,
 }
 
 /// Why a world cannot go on.
-pub type Broken = String;
+pub type SimError = String;
 
 impl World {
     /// With one node and the service `s` of `spec`. The `nth` task of an image (from 1 on) ends with what `fate` says.
-    pub fn new(spec: ServiceSpec, fate: Fate) -> Result<Self, Broken> {
+    pub fn new(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Self, SimError> {
         let store = Store::standalone();
         let now = 1000 * SECOND;
-        let made = store.transact(now, |tx| {
+        let init = store.transact(now, |tx| {
             tx.create(Cluster {
                 id: "cluster".into(),
                 spec: Some(ClusterSpec {
@@ -71,21 +71,21 @@ impl World {
                 ..Service::default()
             })
         });
-        block_on(made).map_err(|e: StoreError| e.to_string())?;
+        block_on(init).map_err(|e: StoreError| e.to_string())?;
         Ok(World {
             store,
             now,
-            made: 0,
-            fate,
+            next_id: 0,
+            exit_code,
             started: Vec::new(),
-            ended: BTreeSet::new(),
-            most_running: 0,
+            exited: BTreeSet::new(),
+            max_running: 0,
             states: Vec::new(),
         })
     }
 
     /// Lets `seconds` go by.
-    pub fn live(&mut self, seconds: usize) -> Result<(), Broken> {
+    pub fn advance(&mut self, seconds: usize) -> Result<(), SimError> {
         for _ in 0..seconds {
             self.settle()?;
             self.now += SECOND;
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// Gives the service another image, as an update does.
-    pub fn update(&mut self) -> Result<(), Broken> {
+    pub fn update(&mut self) -> Result<(), SimError> {
         self.edit(|service: &mut Service| {
             let Some(spec) = service.spec.as_mut() else { return };
             service.previous_spec = Some(spec.clone());
@@ -109,7 +109,7 @@ impl World {
     pub fn image(&self) -> String {
         let view = self.store.view();
         let spec = view.get::<Service>("s").and_then(|service| service.spec.as_ref());
-        spec.and_then(|spec| spec.task.as_ref()).map(image_of).unwrap_or_default().to_owned()
+        spec.and_then(|spec| spec.task.as_ref()).map(spec_image).unwrap_or_default().to_owned()
     }
 
     /// How many tasks were ever started.
@@ -117,12 +117,12 @@ impl World {
         self.started.len()
     }
 
-    fn settle(&mut self) -> Result<(), Broken> {
+    fn settle(&mut self) -> Result<(), SimError> {
         for _ in 0..MAX_ROUNDS {
             let version = self.store.view().version();
             self.pass()?;
-            self.act()?;
-            self.look();
+            self.run_agent()?;
+            self.observe();
             if self.store.view().version() == version {
                 return Ok(());
             }
@@ -130,31 +130,31 @@ impl World {
         Err("the passes do not come to rest".into())
     }
 
-    fn pass(&mut self) -> Result<(), Broken> {
-        let (now, made) = (self.now, &mut self.made);
-        let decided = self.store.transact(now, |tx| {
+    fn pass(&mut self) -> Result<(), SimError> {
+        let (now, next_id) = (self.now, &mut self.next_id);
+        let result = self.store.transact(now, |tx| {
             let mut ids = || {
-                *made += 1;
-                format!("t{made:06}")
+                *next_id += 1;
+                format!("t{next_id:06}")
             };
             decide(tx.view(), now, &mut ids).apply(tx).map(|_| ())
         });
-        block_on(decided).map_err(|e: StoreError| e.to_string())
+        block_on(result).map_err(|e: StoreError| e.to_string())
     }
 
     /// What the agent does.
-    fn act(&mut self) -> Result<(), Broken> {
+    fn run_agent(&mut self) -> Result<(), SimError> {
         let view = self.store.view();
         for task in view.all::<Task>() {
             if !(TaskState::Assigned..=TaskState::Running).contains(&task.state()) {
                 continue;
             }
             let (state, exit) = match task.desired_state() {
-                TaskState::Running if self.ended.contains(&task.id) => continue,
+                TaskState::Running if self.exited.contains(&task.id) => continue,
                 TaskState::Running if task.state() == TaskState::Running => {
-                    let image = task.spec.as_deref().map(image_of).unwrap_or_default();
-                    let nth = 1 + self.place_of(&task.id, image);
-                    match (self.fate)(nth, image) {
+                    let image = task.spec.as_deref().map(spec_image).unwrap_or_default();
+                    let nth = 1 + self.start_index(&task.id, image);
+                    match (self.exit_code)(nth, image) {
                         None => continue,
                         Some(0) => (TaskState::Complete, 0),
                         Some(code) => (TaskState::Failed, code),
@@ -170,33 +170,33 @@ impl World {
         Ok(())
     }
 
-    fn place_of(&self, id: &str, image: &str) -> usize {
+    fn start_index(&self, id: &str, image: &str) -> usize {
         let same = self.started.iter().filter(|(_, other)| other == image);
         same.take_while(|(other, _)| other != id).count()
     }
 
-    fn report(&mut self, task: &Task, state: TaskState, exit: i32) -> Result<(), Broken> {
+    fn report(&mut self, task: &Task, state: TaskState, exit: i32) -> Result<(), SimError> {
         let now = from_nanos(self.now);
         if state == TaskState::Running {
-            let image = task.spec.as_deref().map(image_of).unwrap_or_default();
+            let image = task.spec.as_deref().map(spec_image).unwrap_or_default();
             self.started.push((task.id.clone(), image.to_owned()));
         }
         let mut changed = task.clone();
         let mut status =
             TaskStatus { state: state.into(), timestamp: Some(now), ..TaskStatus::default() };
         if state > TaskState::Running {
-            self.ended.insert(task.id.clone());
+            self.exited.insert(task.id.clone());
             status.container.get_or_insert_default().exit_code = exit;
         }
         changed.status = Some(status);
-        let written = self.store.transact(self.now, |tx| tx.update(changed.clone()));
-        block_on(written).map_err(|e: StoreError| e.to_string())
+        let result = self.store.transact(self.now, |tx| tx.update(changed.clone()));
+        block_on(result).map_err(|e: StoreError| e.to_string())
     }
 
-    fn look(&mut self) {
+    fn observe(&mut self) {
         let view = self.store.view();
         let running = view.all::<Task>().filter(|t| t.state() == TaskState::Running).count();
-        self.most_running = self.most_running.max(running);
+        self.max_running = self.max_running.max(running);
         let status = view.get::<Service>("s").and_then(|service| service.update_status.as_ref());
         if let Some(state) = status.map(|status| status.state)
             && self.states.last() != Some(&state)
@@ -205,14 +205,14 @@ impl World {
         }
     }
 
-    fn edit(&mut self, change: impl Fn(&mut Service)) -> Result<(), Broken> {
-        let edited = self.store.transact(self.now, |tx| {
+    fn edit(&mut self, change: impl Fn(&mut Service)) -> Result<(), SimError> {
+        let result = self.store.transact(self.now, |tx| {
             let service = tx.view().get::<Service>("s").cloned();
             let Some(mut service) = service else { return Ok(()) };
             change(&mut service);
             tx.update(service)
         });
-        block_on(edited).map_err(|e: StoreError| e.to_string())
+        block_on(result).map_err(|e: StoreError| e.to_string())
     }
 }
 
@@ -244,7 +244,7 @@ fn node(id: &str) -> Node {
     }
 }
 
-fn image_of(spec: &TaskSpec) -> &str {
+fn spec_image(spec: &TaskSpec) -> &str {
     spec.container.as_ref().map_or("", |container| &container.image)
 }
 

@@ -1,72 +1,192 @@
-//! Running tasks are connected to networks and disconnected from them.
+//! Containers that people run by hand are in attachable networks of the cluster, on workers too.
 
-use std::net::TcpListener;
+use std::collections::BTreeSet;
 
-use support::{Cluster, Container, eventually};
+use support::docker::DockerCli;
+use support::{Cluster, Outcome, eventually, find_tool};
 
-use crate::network;
+/// A cluster with an attachable network `app`, and Docker's own command line on its nodes.
+struct Host {
+    cluster: Cluster,
+}
 
-/// Fetches the page that `name` serves from inside of a container.
-fn page(from: &Container, name: &str) -> Result<String, String> {
-    let address = from.resolve(name)?.pop_first().ok_or("no address")?;
-    network::page(from, &address)
+impl Host {
+    /// None if there is no `docker`.
+    fn new(managers: u8, workers: u8) -> Option<Self> {
+        find_tool("docker")?;
+        let cluster = Cluster::new(managers, workers);
+        cluster.lab().nodes().iter().for_each(|node| cluster.load_busybox(&node.name));
+        let host = Self { cluster };
+        host.docker("m1", "network create --driver overlay --attachable app").ok();
+        Some(host)
+    }
+
+    /// Runs `docker LINE` on a node.
+    fn docker(&self, node: &str, line: &str) -> Outcome {
+        let docker = DockerCli::on(&self.cluster, node).expect("it was there before");
+        docker.shell(&format!("docker {line}"))
+    }
+
+    /// Starts a container that waits. Returns its id.
+    fn run_idle(&self, node: &str, name: &str, flags: &str) -> String {
+        let line = format!("run -d --name {name} --network app {flags} busybox sleep 10000");
+        self.docker(node, &line).ok()
+    }
+
+    /// Its address in the network.
+    fn address(&self, node: &str, name: &str) -> String {
+        let format = "{{.NetworkSettings.Networks.app.IPAddress}}";
+        self.docker(node, &format!("inspect -f '{format}' {name}")).ok()
+    }
+
+    /// Waits until the container reaches `name`.
+    fn wait_reachable(&self, (node, container): (&str, &str), name: &str) {
+        eventually(&format!("{container} reaches {name}"), || {
+            let outcome = self.docker(node, &format!("exec {container} ping -c1 -W1 {name}"));
+            if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stdout + &outcome.stderr) }
+        });
+    }
+
+    /// How many addresses tasks and containers have in the network.
+    fn allocated(&self) -> usize {
+        let output = self.cluster.ctl("m1", &["network", "df"]).ok();
+        let line = output.lines().find(|line| line.starts_with("app ")).expect("it is there");
+        line.split_whitespace().nth(5).and_then(|tasks| tasks.parse().ok()).expect("a number")
+    }
+
+    fn wait_allocated(&self, expected: usize) {
+        eventually(&format!("{expected} addresses are taken"), || match self.allocated() {
+            count if count == expected => Ok(()),
+            count => Err(format!("{count} are")),
+        });
+    }
 }
 
 #[test]
-fn a_task_is_in_a_network_from_connect_to_disconnect_and_its_daemon_may_die_meanwhile() {
-    let cluster = Cluster::with_busybox(1, 1);
-    let ctl = |line: &str| cluster.shell("m1", &format!("swarmctl {line}"));
-    ctl("network create --attachable lab").ok();
-    ctl("network create own").ok();
-    cluster.web("web", "--network lab --constraint node.hostname==w1");
-    cluster.sleepers("probe", "--network own --constraint node.hostname==m1");
-    cluster.sleepers("alone", "--constraint node.hostname==m1");
-    for service in ["web", "probe", "alone"] {
-        cluster.wait_running("m1", service, 1);
+fn attached_containers_and_services_connect_across_nodes() {
+    let Some(host) = Host::new(1, 2) else { return };
+    host.cluster.create_web("web", "--network app --constraint node.hostname==m1");
+    host.cluster.wait_running("m1", "web", 1);
+    let id = host.run_idle("w1", "one", "--network-alias other");
+    host.run_idle("w2", "two", "");
+    for name in ["one", "other", &id[..12], "web", "tasks.web"] {
+        host.wait_reachable(("w2", "two"), name);
     }
-    let (probe, web) = (cluster.container("probe", "m1"), cluster.container("web", "w1"));
-    assert!(probe.resolve("web").is_err());
-    // The container is connected when the command returns.
-    ctl("network connect --alias visitor lab probe.1").ok();
-    let hostname = web.run("hostname").ok();
-    assert_eq!(page(&probe, "web").unwrap(), hostname);
-    let there = probe.addresses().pop().unwrap();
-    eventually("the other node knows its names", || {
-        let both = [web.resolve("visitor")?, web.resolve("probe")?];
-        let wanted = [there.clone()].into();
-        both.iter().all(|found| *found == wanted).then_some(()).ok_or(format!("{both:?}"))
+    let page = host.docker("w2", "exec two wget -qO- http://web/").ok();
+    let web = host.cluster.container("web", "m1");
+    assert_eq!(page.trim(), web.run("hostname").ok());
+    eventually("the service's task knows the container", || {
+        let (resolved, expected) = (web.resolve("one")?, host.address("w1", "one"));
+        if resolved == [expected].into() { Ok(()) } else { Err(format!("{resolved:?}")) }
     });
-    let listener = probe.in_network(|| TcpListener::bind((there.as_str(), 80))).unwrap();
-    let back = web.in_network(|| std::net::TcpStream::connect((there.as_str(), 80))).unwrap();
-    drop((listener, back));
-    let refused = ctl("network rm lab").refused();
-    assert!(refused.contains("in use"), "{refused}");
-    // A container that had no network of the cluster keeps its default route.
-    ctl("network connect lab alone.1").ok();
-    let alone = cluster.container("alone", "m1");
-    assert_eq!(page(&alone, "web").unwrap(), hostname);
-    assert!(alone.run("ip route show default").ok().contains("eth0"));
+    let output = host.docker("w1", "network inspect -f '{{json .Containers}}' app").ok();
+    assert!(output.contains(&id), "{output}");
 
-    let daemon = cluster.process("m1", "swarmd").unwrap();
-    cluster.lab().kill("m1").unwrap();
-    cluster.lab().start("m1").unwrap();
-    eventually("another daemon runs", || match cluster.process("m1", "swarmd")? {
-        pid if pid != daemon => Ok(()),
-        pid => Err(format!("still {pid}")),
+    // Another node's container gets no traffic for a name that is in use.
+    host.run_idle("w2", "late", "--network-alias one --network-alias web");
+    eventually("the task knows the new container", || {
+        web.resolve("late").and_then(|resolved| {
+            if resolved.is_empty() { Err("no address".into()) } else { Ok(()) }
+        })
     });
-    assert_eq!(page(&probe, "web").unwrap(), hostname);
-    eventually("the manager is back", || {
-        // An earlier attempt may have succeeded without an answer.
-        let done = ctl("network disconnect --force lab probe.1");
-        if done.stderr.is_empty() { Ok(()) } else { Err(done.stderr) }
+    assert_eq!(web.resolve("one"), Ok([host.address("w1", "one")].into()));
+    assert!(!web.resolve("web").unwrap().contains(&host.address("w2", "late")));
+    host.docker("w2", "rm -f late").ok();
+
+    // A network of the node beside it, and out of the cluster's and in again.
+    host.docker("w1", "network create own").ok();
+    host.docker("w1", "network connect own one").ok();
+    host.docker("w1", "network disconnect app one").ok();
+    assert_eq!(host.docker("w2", "exec two ping -c1 -W1 other").code, Some(1));
+    host.docker("w1", "network connect --ip 10.0.1.99 --alias again app one").ok();
+    assert_eq!(host.address("w1", "one"), "10.0.1.99");
+    host.wait_reachable(("w2", "two"), "again");
+    host.wait_reachable(("w1", "one"), "two");
+
+    host.docker("m1", "network create --driver overlay closed").ok();
+    for (flags, reason) in [
+        ("--network closed", "network closed not manually attachable"),
+        ("--network app --network-alias api.example.com", "is not allowed on a worker"),
+        ("--network nowhere", "network nowhere not found"),
+        ("--network app --ip 10.0.1.99", "address 10.0.1.99 of network app is already in use"),
+    ] {
+        let result = host.docker("w2", &format!("run --rm {flags} busybox true"));
+        assert!(result.code == Some(125) && result.stderr.contains(reason), "{result:#?}");
+    }
+    host.cluster.ctl("m1", &["service", "rm", "web"]).ok();
+    let result = host.docker("m1", "network rm app").stderr;
+    assert!(result.contains("network app is in use by container"), "{result}");
+    host.docker("w1", "rm -f one").ok();
+    host.docker("w2", "rm -f two").ok();
+    host.wait_allocated(0);
+    host.docker("m1", "network rm app").ok();
+}
+
+/// What shows how far the start of a container has come: its record, its network namespace, its process.
+const STEPS: [&str; 3] =
+    ["STATE/containers", "/run/swarmd/net/net/sandbox", "/run/swarmd/containers"];
+
+#[test]
+fn daemon_kills_neither_leak_nor_duplicate_addresses() {
+    let Some(host) = Host::new(3, 1) else { return };
+    let lab = host.cluster.lab();
+    host.run_idle("w1", "kept", "");
+    host.run_idle("m2", "far", "");
+    let address = host.address("w1", "kept");
+    for (attempt, step) in STEPS.iter().cycle().take(2 * STEPS.len()).enumerate() {
+        let name = format!("victim{attempt}");
+        let line = format!("run -d --name {name} --network app busybox sleep 10000");
+        std::thread::scope(|scope| {
+            let starting = scope.spawn(|| host.docker("w1", &line));
+            let dir = step.replace("STATE", &host.cluster.state_dir("w1").to_string_lossy());
+            let list = || host.cluster.on_host("w1", &format!("ls {dir}")).stdout;
+            let before = list();
+            eventually("the start gets so far", || {
+                let is_done = starting.is_finished();
+                let now = list();
+                if is_done || now != before { Ok(()) } else { Err(now) }
+            });
+            lab.kill("w1").unwrap();
+        });
+        lab.start("w1").unwrap();
+        eventually("w1 answers", || match host.docker("w1", "ps -q") {
+            outcome if outcome.code == Some(0) => Ok(()),
+            outcome => Err(outcome.stderr),
+        });
+    }
+    assert_eq!(host.address("w1", "kept"), address);
+    host.run_idle("w1", "last", "");
+    let running = host.docker("w1", "ps -q").ok();
+    let names: Vec<&str> = running.lines().collect();
+    let addresses: BTreeSet<String> = names.iter().map(|id| host.address("w1", id)).collect();
+    assert_eq!(addresses.len(), names.len(), "{addresses:?}");
+    host.wait_allocated(names.len() + 1);
+
+    // Another leader knows them all, and without any there is one clear line.
+    lab.kill(&host.cluster.leader("m1").unwrap()).unwrap();
+    host.docker("w1", "run --rm --network app busybox ping -c1 kept").ok();
+    for manager in ["m1", "m2", "m3"] {
+        let _ = lab.kill(manager);
+    }
+    let result = host.docker("w1", "run --rm --network app busybox true");
+    let reason =
+        "Could not attach to network app of the cluster: no manager has answered within 10 s";
+    assert!(result.stderr.contains(reason), "{result:#?}");
+    host.docker("w1", "exec last ping -c1 kept").ok();
+    for manager in ["m1", "m2", "m3"] {
+        lab.start(manager).unwrap();
+    }
+
+    // Who leaves the cluster goes on without its network.
+    // The managers can free its addresses only if it tells them.
+    eventually("w1 speaks with the managers again", || {
+        match host.docker("w1", "run --rm --network app busybox true") {
+            outcome if outcome.code == Some(0) => Ok(()),
+            outcome => Err(outcome.stderr),
+        }
     });
-    assert!(probe.resolve("web").is_err());
-    assert_eq!(probe.addresses().len(), 1);
-    eventually("the other node has forgotten it", || match web.resolve("visitor") {
-        Err(_) => Ok(()),
-        Ok(found) => Err(format!("{found:?}")),
-    });
-    let refused = ctl("network disconnect lab probe.1").refused();
-    assert!(refused.contains("task probe.1 is not connected to network lab"), "{refused}");
-    ctl("network disconnect -f lab probe.1").ok();
+    host.cluster.ctl("w1", &["leave"]).ok();
+    assert_eq!(host.address("w1", "kept"), "");
+    host.docker("w1", "exec kept true").ok();
+    host.wait_allocated(1);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use support::{Cluster, eventually_within};
 
 #[test]
-fn a_busy_service_gets_more_tasks_and_says_why() {
+fn busy_service_scales_up_and_records_reason() {
     let cluster = Cluster::with_busybox(1, 0);
     // A task may use a tenth of a CPU, and uses all of it.
     let line = "swarmctl service create -d --name busy --stop-signal KILL --limit-cpu 0.1 \
@@ -15,8 +15,8 @@ fn a_busy_service_gets_more_tasks_and_says_why() {
         let running = cluster.running("m1", "busy");
         if running.len() == 2 { Ok(()) } else { Err(format!("{running:?}")) }
     });
-    let steps = "swarmctl service inspect --pretty busy";
-    let shown = cluster.shell("m1", steps).ok();
-    assert!(shown.contains("1 -> 2 at "), "{shown}");
-    assert!(shown.contains("want 50%"), "{shown}");
+    let inspect = "swarmctl service inspect --pretty busy";
+    let output = cluster.shell("m1", inspect).ok();
+    assert!(output.contains("1 -> 2 at "), "{output}");
+    assert!(output.contains("want 50%"), "{output}");
 }

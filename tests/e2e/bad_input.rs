@@ -3,22 +3,22 @@
 use support::{Cluster, eventually};
 
 /// Runs the command and checks that its one line of error contains these words.
-fn refuse(cluster: &Cluster, node: &str, args: &[&str], wanted: &[&str]) {
+fn assert_rejected(cluster: &Cluster, node: &str, args: &[&str], expected: &[&str]) {
     let outcome = cluster.ctl(node, args);
     assert_eq!(outcome.stdout, "", "{args:?}");
-    let line = outcome.refused();
-    for text in wanted {
+    let line = outcome.failure();
+    for text in expected {
         assert!(line.contains(text), "{args:?}: want {text:?} in: {line}");
     }
 }
 
 #[test]
-fn a_join_that_cannot_be_says_why_and_leaves_the_host_as_it_was() {
-    let cluster = Cluster::apart(2);
+fn failed_join_reports_reason_and_leaves_host_unchanged() {
+    let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
     let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
     let address = cluster.address("m1");
-    let nobody = address.trim_end_matches("11").to_owned() + "99";
+    let unreachable = address.trim_end_matches("11").to_owned() + "99";
     let secret = token.rsplit('-').next().expect("a token has parts");
     let wrong_secret = token.replace(secret, &"0".repeat(25));
     let wrong_root = format!("SWMTKN-1-{}-{secret}", "0".repeat(50));
@@ -28,32 +28,37 @@ fn a_join_that_cannot_be_says_why_and_leaves_the_host_as_it_was() {
         (&token[..60], &address, &["invalid join token"]),
         (&wrong_secret, &address, &["a valid join token is necessary", "join-token worker"]),
         (&wrong_root, &address, &["does not match the join token", "check the address"]),
-        (&token, &nobody, &["cannot reach", &nobody, "address of a running manager"]),
+        (&token, &unreachable, &["cannot reach", &unreachable, "address of a running manager"]),
         (&token, &closed, &["cannot reach", &closed, "refused"]),
         (&token, "no port:x", &["no port:x", "address of a running manager"]),
     ];
-    for (token, address, wanted) in cases {
-        refuse(&cluster, "m2", &["join", "--token", token, address], wanted);
+    for (token, address, expected) in cases {
+        assert_rejected(&cluster, "m2", &["join", "--token", token, address], expected);
         assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: inactive"), "{token} {address}");
     }
     cluster.ctl("m1", &["join-token", "--rotate", "-q", "worker"]).ok();
     let old = ["join", "--token", &token, &address];
-    refuse(&cluster, "m2", &old, &["a valid join token is necessary"]);
+    assert_rejected(&cluster, "m2", &old, &["a valid join token is necessary"]);
     assert_eq!(cluster.ctl("m1", &["node", "ls", "-q"]).ok().lines().count(), 1);
-    refuse(&cluster, "m2", &["node", "ls"], &["not in a cluster", "swarmctl init"]);
-    refuse(&cluster, "m2", &["leave"], &["not part of a swarm"]);
-    refuse(&cluster, "m1", &["init"], &["already part of a swarm", "swarmctl leave"]);
+    assert_rejected(&cluster, "m2", &["node", "ls"], &["not in a cluster", "swarmctl init"]);
+    assert_rejected(&cluster, "m2", &["leave"], &["not part of a swarm"]);
+    assert_rejected(&cluster, "m1", &["init"], &["already part of a swarm", "swarmctl leave"]);
     // The host still works.
     let fresh = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
     cluster.ctl("m2", &["join", "--token", &fresh, &address]).ok();
-    refuse(&cluster, "m2", &["service", "ls"], &["this node is a worker", "node promote m2"]);
+    assert_rejected(
+        &cluster,
+        "m2",
+        &["service", "ls"],
+        &["this node is a worker", "node promote m2"],
+    );
     let create = ["service", "create", "busybox"];
-    refuse(&cluster, "m2", &create, &["this node is a worker", "node promote m2"]);
-    refuse(&cluster, "m2", &old, &["already part of a swarm"]);
+    assert_rejected(&cluster, "m2", &create, &["this node is a worker", "node promote m2"]);
+    assert_rejected(&cluster, "m2", &old, &["already part of a swarm"]);
 }
 
 #[test]
-fn a_service_that_cannot_be_says_why_and_is_not_made() {
+fn invalid_service_is_rejected_with_reason() {
     let cluster = Cluster::with_busybox(1, 0);
     let first = ["--name", "first", "--replicas", "0", "-p", "8080:80", "busybox", "true"];
     cluster.create("m1", &first);
@@ -94,10 +99,10 @@ fn a_service_that_cannot_be_says_why_and_is_not_made() {
         (&["--stop-signal", "NOPE", "busybox"], &["NOPE"]),
         (&["--restart-delay", "soon", "busybox"], &["soon"]),
     ];
-    for (args, wanted) in cases {
-        refuse(&cluster, "m1", &[&["service", "create", "-d"], *args].concat(), wanted);
+    for (args, expected) in cases {
+        assert_rejected(&cluster, "m1", &[&["service", "create", "-d"], *args].concat(), expected);
     }
-    let verbs: &[(&[&str], &[&str])] = &[
+    let commands: &[(&[&str], &[&str])] = &[
         (&["service", "rm", "nosuch"], &["service nosuch not found"]),
         (&["service", "scale", "nosuch=2"], &["service nosuch not found"]),
         (&["service", "scale", "first=many"], &["many"]),
@@ -115,8 +120,8 @@ fn a_service_that_cannot_be_says_why_and_is_not_made() {
         (&["secret", "create", "s", "/no/such/file"], &["/no/such/file"]),
         (&["image", "load", "-i", "/no/such/file"], &["/no/such/file"]),
     ];
-    for (args, wanted) in verbs {
-        refuse(&cluster, "m1", args, wanted);
+    for (args, expected) in commands {
+        assert_rejected(&cluster, "m1", args, expected);
     }
     assert_eq!(cluster.ctl("m1", &["service", "ls", "--format", "{{.Name}}"]).ok(), "first");
     assert_eq!(cluster.tasks("m1", "first"), []);
@@ -124,31 +129,31 @@ fn a_service_that_cannot_be_says_why_and_is_not_made() {
 }
 
 #[test]
-fn without_a_daemon_or_without_a_quorum_nothing_is_done_and_the_reason_is_said() {
+fn commands_fail_clearly_without_daemon_or_quorum() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
     let rest: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader).collect();
     cluster.lab().kill(rest[0]).expect("kill");
-    refuse(&cluster, rest[0], &["node", "ls"], &["swarmd is not running", "start it"]);
+    assert_rejected(&cluster, rest[0], &["node", "ls"], &["swarmd is not running", "start it"]);
     cluster.lab().kill(&leader).expect("kill");
     let create = ["config", "create", "c", "/etc/hostname"];
-    let wanted = ["the cluster has no leader", "more than half of its managers must run"];
-    refuse(&cluster, rest[1], &create, &wanted);
-    refuse(&cluster, rest[1], &["service", "ls"], &wanted);
+    let expected = ["the cluster has no leader", "more than half of its managers must run"];
+    assert_rejected(&cluster, rest[1], &create, &expected);
+    assert_rejected(&cluster, rest[1], &["service", "ls"], &expected);
     // Commands that need no quorum still work.
     assert!(cluster.ctl(rest[1], &["info"]).ok().contains("Is Manager: true"));
     cluster.ctl(rest[1], &["image", "ls"]).ok();
 
     cluster.lab().start(&leader).expect("start");
-    let listed = eventually("two of three are a quorum", || {
-        let listed = cluster.ctl(rest[1], &["config", "ls", "--format", "{{.Name}}"]);
-        if listed.code == Some(0) { Ok(listed.stdout) } else { Err(listed.stderr) }
+    let output = eventually("two of three are a quorum", || {
+        let output = cluster.ctl(rest[1], &["config", "ls", "--format", "{{.Name}}"]);
+        if output.code == Some(0) { Ok(output.stdout) } else { Err(output.stderr) }
     });
-    assert_eq!(listed, "", "a refused write does not come true later");
+    assert_eq!(output, "", "a refused write does not come true later");
 }
 
 #[test]
-fn a_container_that_cannot_start_says_why_and_leaves_its_name_free() {
+fn failed_container_start_reports_reason_and_releases_name() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases: [(&[&str], &[&str]); 5] = [
         (&["--network", "nosuch", "busybox"], &["network nosuch not found"]),
@@ -157,16 +162,16 @@ fn a_container_that_cannot_start_says_why_and_leaves_its_name_free() {
         (&["busybox", "nosuch"], &["executable file not found", "nosuch"]),
         (&["--nosuch", "busybox"], &["unknown flag: --nosuch"]),
     ];
-    for (args, wanted) in cases {
-        refuse(&cluster, "m1", &[&["run", "--name", "one"], args].concat(), wanted);
+    for (args, expected) in cases {
+        assert_rejected(&cluster, "m1", &[&["run", "--name", "one"], args].concat(), expected);
         assert_eq!(cluster.ctl("m1", &["ps", "-aq"]).ok(), "", "{args:?}");
     }
-    refuse(&cluster, "m1", &["run", "-it", "busybox"], &["the input is no terminal"]);
+    assert_rejected(&cluster, "m1", &["run", "-it", "busybox"], &["the input is no terminal"]);
     let command = ["--name", "bad", "--detach", "busybox", "/nosuch"];
     cluster.ctl("m1", &[&["service", "create"], &command[..]].concat()).ok();
     // The table has little room, and the task's name is in it already.
     eventually("the table of tasks says why", || {
-        let told = cluster.ctl("m1", &["service", "ps", "bad"]).ok();
-        if told.contains("\"no such file or directory") { Ok(()) } else { Err(told) }
+        let output = cluster.ctl("m1", &["service", "ps", "bad"]).ok();
+        if output.contains("\"no such file or directory") { Ok(()) } else { Err(output) }
     });
 }

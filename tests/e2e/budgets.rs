@@ -8,15 +8,15 @@ use serde_json::{Map, Value, json};
 use support::docker::Docker;
 use support::{Cluster, Flood, eventually};
 use swarm_api::{ListNodesRequest, WatchRequest};
-use swarm_client::ask;
+use swarm_client::call;
 use tonic::Code;
 
 /// Concurrent requests of a viewer or a user of the read-only socket.
 const READ_ONLY_REQUESTS: usize = 256;
 
 #[test]
-fn incomplete_anonymous_requests_take_little_memory_and_a_join_succeeds() {
-    let cluster = Cluster::apart(2);
+fn incomplete_anonymous_requests_use_bounded_memory() {
+    let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
     let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
     let (before, flood) = (cluster.daemon_memory("m1"), Flood::default());
@@ -31,7 +31,7 @@ fn incomplete_anonymous_requests_take_little_memory_and_a_join_succeeds() {
 }
 
 #[test]
-fn a_viewer_s_streams_through_a_follower_use_only_its_own_budget() {
+fn viewer_streams_through_follower_use_own_budget() {
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 127.0.0.1:9323";
     let cluster = Cluster::with_flags(2, 0, flags);
     let follower = if cluster.leader("m1").unwrap() == "m1" { "m2" } else { "m1" };
@@ -43,7 +43,7 @@ fn a_viewer_s_streams_through_a_follower_use_only_its_own_budget() {
     let status = watch().expect_err("one stream too many");
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.message(), "client eve exceeded its budget: at most 256 concurrent requests");
-    flood.block_on(async { ask!(ann, list_nodes, ListNodesRequest::default()) }).unwrap();
+    flood.block_on(async { call!(ann, list_nodes, ListNodesRequest::default()) }).unwrap();
     cluster.ctl(follower, &["node", "ls"]).ok();
     let metrics = cluster.on_host(follower, "curl -s http://127.0.0.1:9323/metrics").ok();
     let counter = r#"swarm_budget_exceeded_total{caller="read-only",resource="requests"} 1"#;
@@ -53,18 +53,18 @@ fn a_viewer_s_streams_through_a_follower_use_only_its_own_budget() {
 }
 
 #[test]
-fn the_read_only_socket_rejects_expensive_filters_and_too_many_streams() {
+fn read_only_socket_limits_filters_and_streams() {
     let cluster = Cluster::new(1, 0);
     let socket = cluster.read_only_socket("m1");
-    let read_only = Docker::at(&socket);
+    let read_only = Docker::new(&socket);
     for list in ["networks", "containers/json", "volumes"] {
         for names in [json!(["((a{99}){99}){99}"]), json!(vec!["a."; 65])] {
             let response = read_only.get(&format!("/{list}?filters={}", json!({"name": names})));
             assert_eq!(response.unwrap().status, 400, "{list} {names}");
         }
     }
-    let found = read_only.get(r#"/networks?filters={"name":["^ingr.ss$"]}"#).unwrap();
-    assert_eq!(found.body.as_array().map(Vec::len), Some(1), "{found:?}");
+    let response = read_only.get(r#"/networks?filters={"name":["^ingr.ss$"]}"#).unwrap();
+    assert_eq!(response.body.as_array().map(Vec::len), Some(1), "{response:?}");
     let listen = |_| {
         let mut stream = UnixStream::connect(&socket).unwrap();
         stream.write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n").unwrap();
@@ -77,15 +77,15 @@ fn the_read_only_socket_rejects_expensive_filters_and_too_many_streams() {
     let rejected = read_only.get("/info").unwrap();
     assert_eq!(rejected.status, 429);
     assert!(rejected.body["message"].as_str().unwrap().contains("256 concurrent requests"));
-    assert_eq!(Docker::at(&cluster.docker_socket("m1")).get("/info").unwrap().status, 200);
+    assert_eq!(Docker::new(&cluster.docker_socket("m1")).get("/info").unwrap().status, 200);
     drop(streams);
 }
 
 /// With quadratic work this takes minutes and exceeds the client's timeout.
 #[test]
-fn a_container_that_exposes_every_port_can_be_inspected_and_listed() {
+fn inspects_and_lists_container_exposing_every_port() {
     let cluster = Cluster::with_busybox(1, 0);
-    let docker = Docker::at(&cluster.docker_socket("m1"));
+    let docker = Docker::new(&cluster.docker_socket("m1"));
     let ports: Map<String, Value> = (1..=65_535).map(|n| (format!("{n}/udp"), json!({}))).collect();
     let spec = json!({"Image": "busybox", "Cmd": ["sleep", "1000"], "ExposedPorts": ports});
     assert_eq!(docker.post("/containers/create?name=rtp", &spec).unwrap().status, 201);

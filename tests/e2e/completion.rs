@@ -5,7 +5,7 @@ use support::{Cluster, Terminal};
 /// A cluster with the service warehouse.
 fn cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.sleepers("warehouse", "");
+    cluster.create_idle("warehouse", "");
     cluster
 }
 
@@ -13,39 +13,39 @@ fn cluster() -> Cluster {
 fn shell(cluster: &Cluster, line: &str, setup: &str) -> Terminal {
     let line = format!("exec env TERM=dumb PS1='> ' {line}");
     let mut terminal = Terminal::run(&cluster.shell_command("m1", &line));
-    terminal.shows("> ");
+    terminal.wait_for("> ");
     terminal.type_keys(&format!("{setup}; echo read\"\"y\n"));
-    terminal.shows("ready");
-    terminal.shows("> ");
+    terminal.wait_for("ready");
+    terminal.wait_for("> ");
     terminal
 }
 
 /// Has the shell complete the name of a service in three places.
 fn complete(terminal: &mut Terminal) {
     terminal.type_keys("swarmctl service inspect -f 'is {{.Spec.Name}}' ware\t\n");
-    terminal.shows("is warehouse");
+    terminal.wait_for("is warehouse");
     terminal.type_keys("swarmctl service ls --format 'got {{.Name}}' --filter name=ware\t\n");
-    terminal.shows("got warehouse");
+    terminal.wait_for("got warehouse");
     terminal.type_keys("swarmctl service sca\tware\t2 --detach\n");
-    terminal.shows("warehouse scaled to 2");
+    terminal.wait_for("warehouse scaled to 2");
 }
 
 #[test]
-fn bash_completes_names_of_services() {
+fn bash_completes_service_names() {
     let cluster = cluster();
     let setup = "source <(swarmctl completion bash)";
     complete(&mut shell(&cluster, "bash --norc --noprofile -i", setup));
 }
 
 #[test]
-fn zsh_completes_names_of_services() {
+fn zsh_completes_service_names() {
     let cluster = cluster();
     let setup = "autoload -U compinit && compinit -u -D; source <(swarmctl completion zsh)";
     complete(&mut shell(&cluster, "zsh -f -i", setup));
 }
 
 #[test]
-fn fish_offers_names_of_services() {
+fn fish_completes_service_names() {
     let cluster = cluster();
     let fish = |line: &str| {
         let line = format!("swarmctl completion fish | source; complete -C '{line}'");

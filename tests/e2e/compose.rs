@@ -6,7 +6,7 @@ use support::{Cluster, Outcome};
 use tempfile::TempDir;
 
 /// A script that prints the values that the container has got. `DEVICE` is a folder of the host.
-const STRANGE: &str = r#"
+const EDGE_CASE_STACK: &str = r#"
 version: "3.8"
 services:
   app:
@@ -30,9 +30,9 @@ configs:
   conf: {file: ./conf.txt, template_driver: golang}
 "#;
 
-fn folder(compose: &str) -> TempDir {
-    let folder = TempDir::new().expect("a folder");
-    let shared = folder.path().join("shared");
+fn project_dir(compose: &str) -> TempDir {
+    let dir = TempDir::new().expect("a folder");
+    let shared = dir.path().join("shared");
     std::fs::create_dir(&shared).expect("the folder is writable");
     for (name, text) in [
         ("app.env", "PASS_WORD=tiger$Forest9 # '\n"),
@@ -41,20 +41,20 @@ fn folder(compose: &str) -> TempDir {
         ("shared/file", "shared\n"),
         ("compose.yaml", &compose.replace("DEVICE", shared.to_str().expect("a path of letters"))),
     ] {
-        std::fs::write(folder.path().join(name), text).expect("the folder is writable");
+        std::fs::write(dir.path().join(name), text).expect("the folder is writable");
     }
-    folder
+    dir
 }
 
-fn run(cluster: &Cluster, at: &Path, line: &str) -> Outcome {
-    Outcome::of(cluster.shell_command("m1", line).current_dir(at))
+fn run(cluster: &Cluster, cwd: &Path, line: &str) -> Outcome {
+    Outcome::run(cluster.shell_command("m1", line).current_dir(cwd))
 }
 
 #[test]
-fn values_volumes_and_templates_arrive_as_the_file_says_also_by_way_of_stack_config() {
+fn values_volumes_and_templates_survive_deploy_and_config() {
     let cluster = Cluster::with_busybox(1, 0);
-    let folder = folder(STRANGE);
-    run(&cluster, folder.path(), "swarmctl stack deploy -q -c compose.yaml wild").ok();
+    let dir = project_dir(EDGE_CASE_STACK);
+    run(&cluster, dir.path(), "swarmctl stack deploy -q -c compose.yaml wild").ok();
     for line in [
         "PASS_WORD=tiger$Forest9 # '",
         "FROM_DOTENV_=$apr1$Qx7d$abc",
@@ -68,51 +68,48 @@ fn values_volumes_and_templates_arrive_as_the_file_says_also_by_way_of_stack_con
     }
     let volumes = cluster.shell("m1", "swarmctl volume ls -q").ok();
     assert_eq!(volumes, "data-1\ndata-2\nwild_shared");
-    let container = &cluster.containers_of("wild_app")[0];
-    let found = container.run("grep node.internal /etc/hosts").ok();
-    assert!(found.starts_with(&cluster.address("m1")), "{found}");
-    let elsewhere = TempDir::new().expect("a folder");
-    let path = folder.path().join("compose.yaml").display().to_string();
+    let container = &cluster.service_containers("wild_app")[0];
+    let entry = container.run("grep node.internal /etc/hosts").ok();
+    assert!(entry.starts_with(&cluster.address("m1")), "{entry}");
+    let other_dir = TempDir::new().expect("a folder");
+    let path = dir.path().join("compose.yaml").display().to_string();
     let line = format!("swarmctl stack config -c {path} | swarmctl stack deploy -q -c - wild");
-    let again = run(&cluster, elsewhere.path(), &line).ok();
-    assert!(again.contains("Service wild_app is unchanged"), "{again}");
+    let output = run(&cluster, other_dir.path(), &line).ok();
+    assert!(output.contains("Service wild_app is unchanged"), "{output}");
 }
 
 #[test]
-fn a_volume_that_cannot_be_mounted_says_why_on_the_task() {
+fn volume_mount_failure_is_reported_on_task() {
     let cluster = Cluster::with_busybox(1, 0);
-    for (name, options, why) in [
+    for (name, options, reason) in [
         ("gone", "volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/no/such", "/no/such"),
         ("odd", "volume-opt=type=nosuchfs,volume-opt=device=x", "knows no file system nosuchfs"),
     ] {
         let mount = format!("source={name},target=/data,{options}");
         cluster.create("m1", &["--name", name, "--mount", &mount, "busybox", "sleep", "1000"]);
-        let task = cluster.wait_error("m1", name, why);
+        let task = cluster.wait_error("m1", name, reason);
         assert!(task.error.contains(&format!("cannot mount volume {name}")), "{task:?}");
     }
-    let made = "swarmctl volume create -o type=tmpfs -o device=tmpfs -o o=size=1m fast";
-    assert_eq!(cluster.shell("m1", made).ok(), "fast");
-    let refused = cluster.shell("m1", "swarmctl volume create -o size=1g small").refused();
-    assert!(refused.contains("unknown option size"), "{refused}");
+    let create = "swarmctl volume create -o type=tmpfs -o device=tmpfs -o o=size=1m fast";
+    assert_eq!(cluster.shell("m1", create).ok(), "fast");
+    let error = cluster.shell("m1", "swarmctl volume create -o size=1g small").failure();
+    assert!(error.contains("unknown option size"), "{error}");
 }
 
 #[test]
-fn what_the_managers_refuse_is_found_in_the_file() {
+fn manager_errors_include_compose_file_position() {
     let cluster = Cluster::with_busybox(1, 0);
     let text = "services:\n  one: {image: busybox}\n  two:\n    image: busybox\n    \
                 deploy: {resources: {limits: {memory: 1m}}}\n  zoo: {image: busybox}\n";
-    let folder = TempDir::new().expect("a folder");
-    std::fs::write(folder.path().join("compose.yaml"), text).expect("the folder is writable");
-    let refused = run(&cluster, folder.path(), "swarmctl stack deploy -c compose.yaml s").refused();
-    assert!(
-        refused.starts_with("error: compose.yaml:3:3: services.two: service s_two:"),
-        "{refused}"
-    );
+    let dir = TempDir::new().expect("a folder");
+    std::fs::write(dir.path().join("compose.yaml"), text).expect("the folder is writable");
+    let error = run(&cluster, dir.path(), "swarmctl stack deploy -c compose.yaml s").failure();
+    assert!(error.starts_with("error: compose.yaml:3:3: services.two: service s_two:"), "{error}");
     let text = "services: {one: {image: busybox, links: [two]}}\n";
-    std::fs::write(folder.path().join("compose.yaml"), text).expect("the folder is writable");
-    for verb in ["config -c compose.yaml", "deploy -c compose.yaml s"] {
-        let line = format!("swarmctl stack {verb} --strict");
-        let refused = run(&cluster, folder.path(), &line).refused();
-        assert!(refused.contains("compose.yaml:1:34: services.one.links: ignored"), "{refused}");
+    std::fs::write(dir.path().join("compose.yaml"), text).expect("the folder is writable");
+    for subcommand in ["config -c compose.yaml", "deploy -c compose.yaml s"] {
+        let line = format!("swarmctl stack {subcommand} --strict");
+        let error = run(&cluster, dir.path(), &line).failure();
+        assert!(error.contains("compose.yaml:1:34: services.one.links: ignored"), "{error}");
     }
 }

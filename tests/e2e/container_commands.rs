@@ -1,6 +1,6 @@
 //! `swarmctl run` and its relatives, on the node itself and on others.
 
-use support::{Cluster, Outcome, Terminal, eventually, program};
+use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 
 /// `swarmctl LINE` on m1, the words separated by spaces.
 fn run(cluster: &Cluster, line: &str) -> Outcome {
@@ -8,22 +8,22 @@ fn run(cluster: &Cluster, line: &str) -> Outcome {
 }
 
 #[test]
-fn a_container_is_run_and_looked_after_on_another_node() {
+fn runs_and_manages_container_on_remote_node() {
     let cluster = Cluster::with_busybox(1, 2);
     let run = |line: &str| run(&cluster, line);
     // The image comes from this node.
-    let said = run("run --rm --node w1 busybox nothere");
-    assert_eq!(said.code, Some(127), "{said:#?}");
+    let outcome = run("run --rm --node w1 busybox nothere");
+    assert_eq!(outcome.code, Some(127), "{outcome:#?}");
     let line =
         ["run", "--rm", "--node", "w1", "busybox", "sh", "-c", "hostname; echo e >&2; exit 7"];
-    let said = cluster.ctl("m1", &line);
-    assert_eq!((said.code, &*said.stderr), (Some(7), "e\n"), "{said:#?}");
+    let outcome = cluster.ctl("m1", &line);
+    assert_eq!((outcome.code, &*outcome.stderr), (Some(7), "e\n"), "{outcome:#?}");
 
     run("run -d --node w1 --name box -e A=b busybox sleep 1000").ok();
     // Its node need not be named again.
     assert!(run("exec box env").ok().contains("A=b"));
-    let listed = run("ps --nodes --format {{.Node}}/{{.Names}}").ok();
-    assert_eq!(listed, "w1/box");
+    let output = run("ps --nodes --format {{.Node}}/{{.Names}}").ok();
+    assert_eq!(output, "w1/box");
     assert_eq!(run("ps -q").ok(), "");
     assert!(run("top box").ok().contains("sleep 1000"));
     assert!(run("stats --no-stream box").ok().contains("box"));
@@ -35,7 +35,7 @@ fn a_container_is_run_and_looked_after_on_another_node() {
     run("exec chest touch /new").ok();
     assert_eq!(run("diff chest").ok(), "A /new");
     run("cp chest:/new chest:/newer").ok();
-    assert!(run("cp chest:/ chest:/copy").refused().contains("cannot copy chest:/ into itself"));
+    assert!(run("cp chest:/ chest:/copy").failure().contains("cannot copy chest:/ into itself"));
     // What the kernel shows there is not copied.
     let copy = tempfile::tempdir().expect("a folder");
     run(&format!("cp chest:/. {}", copy.path().display())).ok();
@@ -43,72 +43,73 @@ fn a_container_is_run_and_looked_after_on_another_node() {
     assert_eq!(std::fs::read_dir(copy.path().join("proc")).expect("a folder").count(), 0);
     run("stop -t 0 chest").ok();
     assert_eq!(run("wait chest").ok(), "137");
-    assert!(run("exec chest true").refused().contains("is not running"));
+    assert!(run("exec chest true").failure().contains("is not running"));
     run("rm chest").ok();
-    let missing = run("stop chest").refused();
+    let missing = run("stop chest").failure();
     assert!(missing.contains("no such container, task or service: chest"), "{missing}");
     run("rm -f chest").ok();
 
     assert_eq!(run("run --rm --name last busybox echo again").ok(), "again");
     assert!(run("inspect -f {{.Os}} busybox").ok().contains("linux"));
-    assert!(run("inspect nosuch").refused().contains("no such object: nosuch"));
+    assert!(run("inspect nosuch").failure().contains("no such object: nosuch"));
 
     for node in ["w1", "w2"] {
         run(&format!("create --node {node} --name twin busybox true")).ok();
     }
-    assert!(run("start twin").refused().contains("choose one with --node: w1, w2"));
+    assert!(run("start twin").failure().contains("choose one with --node: w1, w2"));
     assert_eq!(run("start -a --node w2 twin").ok(), "");
-    assert!(run("ps --node w9").refused().contains("w9"));
+    assert!(run("ps --node w9").failure().contains("w9"));
 }
 
 #[test]
-fn a_terminal_is_left_and_taken_up_again_on_another_node() {
+fn detaches_and_reattaches_terminal_on_remote_node() {
     let cluster = Cluster::with_busybox(1, 1);
     let line = ["run", "-it", "--node", "w1", "--name", "shell", "-e", "PS1=> ", "busybox", "sh"];
     let mut terminal = Terminal::run(&cluster.ctl_command("m1", &line));
-    terminal.shows("> ");
+    terminal.wait_for("> ");
     terminal.resize(50, 132);
     eventually("the shell's terminal has the user's size", || {
         terminal.type_keys("stty size\n");
-        let shown = terminal.shows("\n> ");
-        if shown.contains("50 132") { Ok(()) } else { Err(shown) }
+        let output = terminal.wait_for("\n> ");
+        if output.contains("50 132") { Ok(()) } else { Err(output) }
     });
     terminal.type_keys("\x10\x11");
-    assert_eq!(terminal.ends(), Some(0));
+    assert_eq!(terminal.wait(), Some(0));
     let mut terminal = Terminal::run(&cluster.ctl_command("m1", &["attach", "shell"]));
     terminal.type_keys("echo back\n");
-    terminal.shows("\nback");
+    terminal.wait_for("\nback");
     terminal.type_keys("exit 5\n");
-    assert_eq!(terminal.ends(), Some(5));
+    assert_eq!(terminal.wait(), Some(5));
     assert!(run(&cluster, "logs shell").ok().contains("echo back"));
 }
 
 #[test]
-fn docker_reaches_the_containers_of_tasks_on_other_nodes() {
-    let Some(docker) = program("docker") else { return };
+fn docker_cli_reaches_task_containers_on_remote_nodes() {
+    let Some(docker) = find_tool("docker") else { return };
     let cluster = Cluster::with_busybox(1, 1);
-    let place = ["--constraint", "node.hostname==w1"];
-    cluster.create("m1", &[&["--name", "s"], &place[..], &["busybox", "sleep", "1000"]].concat());
+    let placement = ["--constraint", "node.hostname==w1"];
+    cluster
+        .create("m1", &[&["--name", "s"], &placement[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 1);
     let id = run(&cluster, "ps --nodes -q").ok();
     let host = format!("unix://{}", cluster.docker_socket("m1").display());
-    let docker = |words: &[&str]| {
+    let docker = |args: &[&str]| {
         let mut command = std::process::Command::new(&docker);
-        command.args(["--host", &host]).args(words);
+        command.args(["--host", &host]).args(args);
         command
     };
-    assert_eq!(Outcome::of(&mut docker(&["ps", "-q"])).ok(), "");
+    assert_eq!(Outcome::run(&mut docker(&["ps", "-q"])).ok(), "");
     let mut terminal = Terminal::run(&docker(&["exec", "-it", "-e", "PS1=> ", &id, "sh"]));
-    terminal.shows("> ");
+    terminal.wait_for("> ");
     eventually("the shell's terminal has the user's size", || {
         terminal.type_keys("stty size\n");
-        let shown = terminal.shows("\n> ");
-        if shown.contains("24 80") { Ok(()) } else { Err(shown) }
+        let output = terminal.wait_for("\n> ");
+        if output.contains("24 80") { Ok(()) } else { Err(output) }
     });
     terminal.type_keys("exit 5\n");
-    assert_eq!(terminal.ends(), Some(5));
-    let shown = Outcome::of(&mut docker(&["inspect", "-f", "{{.Name}}", &id])).ok();
-    assert!(shown.starts_with("/s.1."), "{shown}");
+    assert_eq!(terminal.wait(), Some(5));
+    let output = Outcome::run(&mut docker(&["inspect", "-f", "{{.Name}}", &id])).ok();
+    assert!(output.starts_with("/s.1."), "{output}");
     // The name of a service is not one of a container.
-    Outcome::of(&mut docker(&["inspect", "--type", "container", "s"])).refused();
+    Outcome::run(&mut docker(&["inspect", "--type", "container", "s"])).failure();
 }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use support::docker::DockerCli;
-use support::{Cluster, Container, Outcome, Terminal, eventually, get, program};
+use support::{Cluster, Container, Outcome, Terminal, eventually, find_tool, get};
 
 /// A host with the busybox image, and the command line for it.
 struct Host {
@@ -16,8 +16,8 @@ struct Host {
 impl Host {
     /// None if there is no `docker`.
     fn new() -> Option<Self> {
-        program("docker")?;
-        let cluster = Cluster::apart(1);
+        find_tool("docker")?;
+        let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
         let docker = DockerCli::on(&cluster, "m1")?;
         Some(Self { cluster, docker })
@@ -29,51 +29,55 @@ impl Host {
     }
 
     /// Waits until `docker LINE` says `text`.
-    fn says(&self, line: &str, text: &str) {
+    fn wait_output(&self, line: &str, text: &str) {
         eventually(&format!("{line} says {text:?}"), || {
-            let said = self.docker(line);
-            if said.stdout.contains(text) { Ok(()) } else { Err(said.stdout + &said.stderr) }
+            let outcome = self.docker(line);
+            if outcome.stdout.contains(text) {
+                Ok(())
+            } else {
+                Err(outcome.stdout + &outcome.stderr)
+            }
         });
     }
 
     /// How many folders of containers there are.
-    fn folders(&self) -> usize {
-        let folders = std::fs::read_dir(self.cluster.state_dir("m1").join("containers"));
-        folders.map_or(0, Iterator::count)
+    fn container_dirs(&self) -> usize {
+        let dirs = std::fs::read_dir(self.cluster.state_dir("m1").join("containers"));
+        dirs.map_or(0, Iterator::count)
     }
 
     /// Whatever there is of containers.
     fn leftovers(&self) -> String {
-        let listed = self.docker("ps -aq").ok() + &self.docker("volume ls -q").ok();
-        let (folders, shims) = (self.folders(), self.cluster.shims());
+        let ids = self.docker("ps -aq").ok() + &self.docker("volume ls -q").ok();
+        let (dirs, shims) = (self.container_dirs(), self.cluster.shims());
         let links =
             self.cluster.on_host("m1", "ip -o link | wc -l; ls /run/swarmd/net/net/sandbox");
-        format!("{listed} {folders} folders, shims {shims:?}, links {}", links.ok())
+        format!("{ids} {dirs} folders, shims {shims:?}, links {}", links.ok())
     }
 }
 
 #[test]
-fn docker_run_has_the_streams_and_the_exit_code_of_its_command_and_leaves_nothing() {
+fn run_forwards_streams_and_exit_code_without_leaks() {
     let Some(host) = Host::new() else { return };
     let run = |line: &str| host.docker(&format!("run --rm {line}"));
     // The first one makes the network that all of them use.
     run("busybox true").ok();
     let before = host.leftovers();
-    let said = run("-v /kept busybox sh -c 'echo out; echo err >&2; exit 7'");
-    assert_eq!((said.code, &*said.stdout, &*said.stderr), (Some(7), "out\n", "err\n"));
+    let outcome = run("-v /kept busybox sh -c 'echo out; echo err >&2; exit 7'");
+    assert_eq!((outcome.code, &*outcome.stdout, &*outcome.stderr), (Some(7), "out\n", "err\n"));
     for (line, code) in [
         ("busybox nothere", 127),
         ("busybox /etc/passwd", 126),
         ("--name a/b busybox true", 125),
         ("--pull never --platform linux/s390x busybox true", 125),
     ] {
-        let refused = run(line);
-        assert_eq!(refused.code, Some(code), "{refused:#?}");
+        let outcome = run(line);
+        assert_eq!(outcome.code, Some(code), "{outcome:#?}");
     }
     let sums = "seq 300000 | md5sum; seq 300000 | docker run --rm -i busybox md5sum";
     let sums = host.docker.shell(sums).ok();
-    let (own, of_container) = sums.split_once('\n').expect("two lines");
-    assert_eq!(own, of_container);
+    let (expected, actual) = sums.split_once('\n').expect("two lines");
+    assert_eq!(expected, actual);
     let killed = "docker run --rm --name victim busybox sleep 1000 & \
                   until docker kill victim 2>/dev/null; do :; done; wait $!";
     assert_eq!(host.docker.shell(killed).code, Some(137));
@@ -84,17 +88,20 @@ fn docker_run_has_the_streams_and_the_exit_code_of_its_command_and_leaves_nothin
 }
 
 #[test]
-fn what_containers_say_is_never_lost_however_short_they_run() {
+fn short_lived_container_output_is_never_lost() {
     let Some(host) = Host::new() else { return };
     std::thread::scope(|scope| {
         for thread in 0..4 {
             let host = &host;
             scope.spawn(move || {
                 for n in 0..25 {
-                    let word = format!("{thread}.{n}");
-                    let line = format!("run --rm busybox sh -c 'echo {word}; echo {word} >&2'");
-                    let (said, word) = (host.docker(&line), format!("{word}\n"));
-                    assert_eq!((said.code, &said.stdout, &said.stderr), (Some(0), &word, &word));
+                    let marker = format!("{thread}.{n}");
+                    let line = format!("run --rm busybox sh -c 'echo {marker}; echo {marker} >&2'");
+                    let (outcome, marker) = (host.docker(&line), format!("{marker}\n"));
+                    assert_eq!(
+                        (outcome.code, &outcome.stdout, &outcome.stderr),
+                        (Some(0), &marker, &marker)
+                    );
                 }
             });
         }
@@ -102,16 +109,16 @@ fn what_containers_say_is_never_lost_however_short_they_run() {
 }
 
 #[test]
-fn a_terminal_is_left_and_taken_up_again() {
+fn detaches_and_reattaches_terminal() {
     let Some(host) = Host::new() else { return };
     let on_terminal = |line: &str| Terminal::run(&host.docker.shell_command(line));
     let mut shell = on_terminal("exec docker run -it --name shell -e 'PS1=> ' busybox sh");
-    shell.shows("> ");
+    shell.wait_for("> ");
     let has_size = |shell: &mut Terminal, size: &str| {
         eventually("the shell's terminal has the user's size", || {
             shell.type_keys("stty size\n");
-            let shown = shell.shows("\n> ");
-            if shown.contains(size) { Ok(()) } else { Err(shown) }
+            let output = shell.wait_for("\n> ");
+            if output.contains(size) { Ok(()) } else { Err(output) }
         });
     };
     has_size(&mut shell, "24 80");
@@ -119,47 +126,47 @@ fn a_terminal_is_left_and_taken_up_again() {
     has_size(&mut shell, "50 132");
     // The shell survives what interrupts its command.
     shell.type_keys("echo begun; sleep 1000\n");
-    shell.shows("\nbegun");
+    shell.wait_for("\nbegun");
     shell.type_keys("\x03");
-    shell.shows("> ");
+    shell.wait_for("> ");
     shell.type_keys("here=kept\n\x10\x11");
-    assert_eq!(shell.ends(), Some(0));
+    assert_eq!(shell.wait(), Some(0));
 
     let mut other = on_terminal("exec docker exec -it shell sh -c 'tty; exit 4'");
-    other.shows("/dev/pts/1");
-    assert_eq!(other.ends(), Some(4));
+    other.wait_for("/dev/pts/1");
+    assert_eq!(other.wait(), Some(4));
     let mut shell = on_terminal("exec docker attach --detach-keys ctrl-x,x shell");
     shell.type_keys("echo it is $here\n");
-    shell.shows("it is kept");
+    shell.wait_for("it is kept");
     shell.type_keys("\x18x");
-    shell.shows("read escape sequence");
-    shell.ends();
+    shell.wait_for("read escape sequence");
+    shell.wait();
     let mut shell = on_terminal("exec docker attach shell");
     shell.type_keys("exit 5\n");
-    assert_eq!(shell.ends(), Some(5));
+    assert_eq!(shell.wait(), Some(5));
     let mut shell = on_terminal("exec docker start -ai shell");
     shell.type_keys("echo it is ${here-new}; exit 6\n");
-    shell.shows("it is new");
-    assert_eq!(shell.ends(), Some(6));
+    shell.wait_for("it is new");
+    assert_eq!(shell.wait(), Some(6));
 }
 
 #[test]
-fn a_server_is_looked_at_and_changed_while_it_runs_and_kept_after_its_end() {
+fn inspects_updates_and_restarts_running_container() {
     let Some(host) = Host::new() else { return };
     let docker = |line: &str| host.docker(line).ok();
-    let folder = tempfile::tempdir().expect("a folder");
-    let place = |name: &str| folder.path().join(name).display().to_string();
-    std::fs::write(folder.path().join("page"), "hello").expect("writable");
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    std::fs::write(dir.path().join("page"), "hello").expect("writable");
     let serve = "sh -c 'echo serves; exec httpd -f -p 80 -h /tmp'";
     docker(&format!("create --name web --label tier=front -p 8080:80 busybox {serve}"));
-    docker(&format!("cp {} web:/tmp/index.html", place("page")));
+    docker(&format!("cp {} web:/tmp/index.html", path("page")));
     docker("start web");
     let address = host.cluster.address("m1");
     assert_eq!(eventually("the page comes", || get(&address, 8080)), "hello");
 
-    let listed = "ps --filter label=tier=front --filter status=running --filter publish=8080 \
+    let list = "ps --filter label=tier=front --filter status=running --filter publish=8080 \
                   --format '{{.Names}} {{.Image}} {{.Ports}} {{.Label \"tier\"}}'";
-    assert_eq!(docker(listed), "web busybox 0.0.0.0:8080->80/tcp front");
+    assert_eq!(docker(list), "web busybox 0.0.0.0:8080->80/tcp front");
     assert_eq!(docker("ps -q --filter name=other"), "");
     assert_eq!(docker("port web 80"), "0.0.0.0:8080");
     assert!(docker("top web").contains("httpd -f -p 80"));
@@ -171,8 +178,8 @@ fn a_server_is_looked_at_and_changed_while_it_runs_and_kept_after_its_end() {
     for change in ["A /tmp/index.html", "A /new", "D /etc/group"] {
         assert!(changes.lines().any(|line| line == change), "{change} is not in\n{changes}");
     }
-    docker(&format!("cp web:/tmp {}", place("copy")));
-    let copy = std::fs::read_to_string(folder.path().join("copy/index.html"));
+    docker(&format!("cp web:/tmp {}", path("copy")));
+    let copy = std::fs::read_to_string(dir.path().join("copy/index.html"));
     assert_eq!(copy.expect("a copy"), "better\n");
 
     docker("rename web shop");
@@ -183,31 +190,31 @@ fn a_server_is_looked_at_and_changed_while_it_runs_and_kept_after_its_end() {
     docker("pause shop");
     assert_eq!(docker("ps -q --filter status=paused").len(), 12);
     docker("unpause shop");
-    let waited = "docker wait shop & docker stop -s KILL shop >&2; wait $!";
-    assert_eq!(host.docker.shell(waited).ok(), "137");
+    let wait_line = "docker wait shop & docker stop -s KILL shop >&2; wait $!";
+    assert_eq!(host.docker.shell(wait_line).ok(), "137");
     assert!(get(&address, 8080).is_err());
     assert_eq!(docker("cp shop:/tmp/index.html - | tar xO"), "better");
     assert_eq!(docker("ps -a --format '{{.Names}} {{.State}}'"), "shop exited");
     docker("start shop");
     assert_eq!(eventually("the page comes again", || get(&address, 8080)), "better\n");
-    assert!(host.docker("rm shop").refused().contains("stop the container before"));
+    assert!(host.docker("rm shop").failure().contains("stop the container before"));
     docker("rm -f shop");
 }
 
 #[test]
-fn logs_are_followed_and_cut_and_policies_start_containers_again() {
+fn log_options_and_restart_policies_work() {
     let Some(host) = Host::new() else { return };
     let docker = |line: &str| host.docker(line).ok();
     let count = "sh -c 'seq 3; while [ ! -e /go ]; do usleep 20000; done; echo 4'";
     docker(&format!("run -d --name count busybox {count}"));
-    host.says("logs count", "3\n");
+    host.wait_output("logs count", "3\n");
     assert_eq!(docker("logs --tail 2 count"), "2\n3");
-    let followed = "docker logs -f --tail 1 count > said & \
+    let follow_line = "docker logs -f --tail 1 count > said & \
                     until grep -q 3 said; do sleep 0.02; done; \
                     docker exec count touch /go; wait $!; cat said";
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut follow = host.docker.shell_command(followed);
-    assert_eq!(Outcome::of(follow.current_dir(folder.path())).ok(), "3\n4");
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut follow = host.docker.shell_command(follow_line);
+    assert_eq!(Outcome::run(follow.current_dir(dir.path())).ok(), "3\n4");
     let stamped = docker("logs -t count");
     let last = stamped.lines().last().expect("a line").split(' ').next().expect("a time");
     assert_eq!(docker(&format!("logs --since {last} count")), "4");
@@ -215,11 +222,11 @@ fn logs_are_followed_and_cut_and_policies_start_containers_again() {
 
     docker("run -d --name tries --restart on-failure:2 busybox sh -c 'echo try; exit 3'");
     let state = "inspect -f '{{.State.Status}} {{.State.ExitCode}} {{.RestartCount}}'";
-    host.says(&format!("{state} tries"), "exited 3 2");
+    host.wait_output(&format!("{state} tries"), "exited 3 2");
     assert_eq!(docker("logs tries"), "try\ntry\ntry");
     // One that is started again and again is stopped between two runs.
     docker("run -d --name busy --restart always busybox false");
-    host.says(&format!("{state} busy"), " 1 1");
+    host.wait_output(&format!("{state} busy"), " 1 1");
     docker("stop busy");
     assert!(docker(&format!("{state} busy")).starts_with("exited 1"));
     docker("run -d --name back --restart always busybox sleep 1000");
@@ -227,35 +234,35 @@ fn logs_are_followed_and_cut_and_policies_start_containers_again() {
     assert!(docker(&format!("{state} back")).starts_with("exited 137"));
     host.cluster.lab().kill("m1").expect("kill");
     host.cluster.lab().start("m1").expect("start");
-    host.says(&format!("{state} back"), "running 0 ");
+    host.wait_output(&format!("{state} back"), "running 0 ");
     docker("rm -f count tries busy back");
     // What they had is free again: a host gives the same address to the next one.
     assert!(docker("run --rm busybox ip addr").contains(" 172.17.0.2/16 "));
 }
 
 #[test]
-fn networks_of_a_host_have_names_and_ports_lead_into_them() {
+fn local_networks_provide_dns_and_published_ports() {
     let Some(host) = Host::new() else { return };
     let docker = |line: &str| host.docker(line).ok();
     docker("network create shop");
     let serve = "sh -c 'mkdir /w; hostname > /w/index.html; exec httpd -f -p 80 -h /w'";
     let web = "--name web -h front --network shop --network-alias www -p 8080:80 -p 8053:5353/udp";
     docker(&format!("run -d {web} busybox {serve}"));
-    let ask = |network: &str, name: &str| {
+    let fetch = |network: &str, name: &str| {
         host.docker(&format!("run --rm --network {network} busybox wget -qO- {name}"))
     };
     for name in ["web", "www"] {
-        let answered = || match ask("shop", name) {
+        let responds = || match fetch("shop", name) {
             page if page.stdout == "front\n" => Ok(()),
             other => Err(other.stderr),
         };
-        eventually(&format!("{name} answers"), answered);
+        eventually(&format!("{name} answers"), responds);
     }
-    assert_ne!(ask("bridge", "web").code, Some(0), "it is in another network");
-    assert_eq!(ask("container:web", "127.0.0.1").ok(), "front");
+    assert_ne!(fetch("bridge", "web").code, Some(0), "it is in another network");
+    assert_eq!(fetch("container:web", "127.0.0.1").ok(), "front");
     docker("network create other");
     docker("network connect --alias second other web");
-    assert_eq!(ask("other", "second").ok(), "front");
+    assert_eq!(fetch("other", "second").ok(), "front");
     docker("network disconnect other web");
     docker("network rm other");
     assert!(host.docker("network rm shop").stderr.contains("has active endpoints"));
@@ -286,29 +293,29 @@ fn networks_of_a_host_have_names_and_ports_lead_into_them() {
 }
 
 #[test]
-fn a_daemon_that_is_killed_at_any_moment_loses_no_container_and_leaves_nothing_of_one() {
+fn killed_daemon_neither_loses_nor_leaks_containers() {
     let Some(host) = Host::new() else { return };
     host.docker("run -d --name stays -p 8080:80 busybox httpd -f -p 80 -h /etc").ok();
     let process = || host.docker("inspect -f '{{.Id}} {{.State.Pid}}' stays").ok();
-    let (before, own) = (host.leftovers(), process());
-    for moment in 0..6 {
+    let (before, expected) = (host.leftovers(), process());
+    for round in 0..6 {
         let work =
             "while :; do docker exec stays true; docker run --rm -v /kept busybox true; done";
-        let mut working = host.docker.shell_command(work);
-        let mut working = working.stderr(Stdio::null()).spawn().expect("a shell");
+        let mut workload = host.docker.shell_command(work);
+        let mut workload = workload.stderr(Stdio::null()).spawn().expect("a shell");
         eventually("a container is created, runs, or is removed", || {
-            match (moment % 3, host.folders(), host.cluster.shims().len()) {
+            match (round % 3, host.container_dirs(), host.cluster.shims().len()) {
                 (0, 2, _) | (1, _, 2) | (2, 1, 1) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
         host.cluster.lab().kill("m1").expect("kill");
         host.cluster.lab().start("m1").expect("start");
-        working.kill().and_then(|()| working.wait()).expect("it ends");
-        assert_eq!(process(), own);
-        let ended = "docker ps -aq -f status=created -f status=exited | xargs -r docker rm -v";
+        workload.kill().and_then(|()| workload.wait()).expect("it ends");
+        assert_eq!(process(), expected);
+        let prune = "docker ps -aq -f status=created -f status=exited | xargs -r docker rm -v";
         eventually("nothing is left of the others", || {
-            host.docker.shell(ended);
+            host.docker.shell(prune);
             let after = host.leftovers();
             if after == before { Ok(()) } else { Err(format!("{after}, not {before}")) }
         });

@@ -7,12 +7,12 @@ use support::{Cluster, Outcome, binary, eventually, get, workspace};
 
 /// Loads the images of the demo on m1. They are made from Debian's packages, if they are missing.
 pub fn load_images(cluster: &Cluster) {
-    let folder = workspace().join("target/images/demo");
-    let mut make = Command::new("sh");
-    make.arg(workspace().join("deploy/demo/images.sh")).arg(&folder).arg(binary("demo-web"));
-    Outcome::of(&mut make).ok();
+    let dir = workspace().join("target/images/demo");
+    let mut build = Command::new("sh");
+    build.arg(workspace().join("deploy/demo/images.sh")).arg(&dir).arg(binary("demo-web"));
+    Outcome::run(&mut build).ok();
     for image in ["nginx", "redis", "web"] {
-        let archive = folder.join(format!("{image}.tar"));
+        let archive = dir.join(format!("{image}.tar"));
         cluster.shell("m1", &format!("swarmctl image load -q -i {}", archive.display())).ok();
     }
 }
@@ -30,22 +30,22 @@ fn visits(page: &str) -> u64 {
 }
 
 /// Three nodes with the demo stack, as in the quickstart.
-pub fn deployed() -> Cluster {
+pub fn deploy_demo() -> Cluster {
     let cluster = Cluster::new(3, 0);
     load_images(&cluster);
     let deploy = "swarmctl stack deploy -q -c deploy/demo/compose.yaml demo";
-    Outcome::of(cluster.shell_command("m1", deploy).current_dir(workspace())).ok();
+    Outcome::run(cluster.shell_command("m1", deploy).current_dir(workspace())).ok();
     cluster
 }
 
 #[test]
-fn the_demo_stack_serves_its_page_through_every_node_and_keeps_its_count() {
-    let cluster = deployed();
+fn demo_stack_serves_page_and_persists_counter() {
+    let cluster = deploy_demo();
     let services = "swarmctl stack services --format '{{.Name}} {{.Replicas}}' demo";
     let services = cluster.shell("m2", services).ok();
     assert_eq!(services, "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3");
-    assert_eq!(cluster.hosts_of("m1", "demo_web"), ["m1", "m2", "m3"]);
-    let front = cluster.hosts_of("m1", "demo_nginx");
+    assert_eq!(cluster.task_hosts("m1", "demo_web"), ["m1", "m2", "m3"]);
+    let front = cluster.task_hosts("m1", "demo_nginx");
     let other = ["m1", "m2", "m3"].into_iter().find(|node| front != [*node]).unwrap();
     let address = cluster.address(other);
     let first = eventually("the page comes through a node without nginx", || get(&address, 8080));
@@ -59,16 +59,16 @@ fn the_demo_stack_serves_its_page_through_every_node_and_keeps_its_count() {
         if served.len() == 3 { Ok(()) } else { Err(format!("{served:?}")) }
     });
     let web: BTreeSet<String> =
-        cluster.containers_of("demo_web").into_iter().map(|c| c.task).collect();
+        cluster.service_containers("demo_web").into_iter().map(|c| c.task).collect();
     assert_eq!(served, web);
-    let store = cluster.hosts_of("m1", "demo_redis");
+    let store = cluster.task_hosts("m1", "demo_redis");
     let pin = format!(
         "swarmctl service update -q --force --constraint-add node.hostname=={} demo_redis",
         store[0]
     );
-    let old = cluster.containers_of("demo_redis");
+    let old = cluster.service_containers("demo_redis");
     cluster.shell("m1", &pin).ok();
-    let new = cluster.containers_of("demo_redis");
+    let new = cluster.service_containers("demo_redis");
     assert_ne!(old[0].task, new[0].task, "another task, on the same volume");
     eventually("the count goes on where it was", || {
         let page = get(&address, 8080)?;

@@ -11,15 +11,15 @@ const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 struct SmallDisk<'c> {
     cluster: &'c Cluster,
     node: &'static str,
-    folder: String,
+    dir: String,
 }
 
 impl<'c> SmallDisk<'c> {
-    fn under(cluster: &'c Cluster, node: &'static str, below: &str, megabytes: u32) -> Self {
-        let folder = cluster.state_dir(node).join(below).display().to_string();
-        let folder = folder.trim_end_matches('/').to_owned();
+    fn mount(cluster: &'c Cluster, node: &'static str, subdir: &str, megabytes: u32) -> Self {
+        let dir = cluster.state_dir(node).join(subdir).display().to_string();
+        let dir = dir.trim_end_matches('/').to_owned();
         cluster.lab().kill(node).expect("kill");
-        let disk = Self { cluster, node, folder };
+        let disk = Self { cluster, node, dir };
         // The mount is deleted with the lab.
         disk.run(&format!(
             "cp -a $DISK $DISK.old && mount -t tmpfs -o size={megabytes}m small $DISK && \
@@ -30,13 +30,13 @@ impl<'c> SmallDisk<'c> {
     }
 
     fn run(&self, line: &str) -> String {
-        self.cluster.on_host(self.node, &format!("set -e; DISK={}; {line}", self.folder)).ok()
+        self.cluster.on_host(self.node, &format!("set -e; DISK={}; {line}", self.dir)).ok()
     }
 
     /// Fills the disk until this many kilobytes are free.
-    fn fill(&self, left: u32) {
+    fn fill(&self, free_kb: u32) {
         let free = "$(df --output=avail -k $DISK | tail -n 1)";
-        self.run(&format!("head -c $(({free} - {left}))k /dev/zero > $DISK/others || true"));
+        self.run(&format!("head -c $(({free} - {free_kb}))k /dev/zero > $DISK/others || true"));
     }
 
     /// Frees the disk.
@@ -46,8 +46,8 @@ impl<'c> SmallDisk<'c> {
 }
 
 fn create(cluster: &Cluster, node: &str, name: &str) -> Result<(), String> {
-    let made = cluster.ctl(node, &["config", "create", name, "/etc/hostname"]);
-    if made.code == Some(0) { Ok(()) } else { Err(made.stderr) }
+    let outcome = cluster.ctl(node, &["config", "create", name, "/etc/hostname"]);
+    if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
 }
 
 fn pids(cluster: &Cluster) -> Vec<i32> {
@@ -55,12 +55,12 @@ fn pids(cluster: &Cluster) -> Vec<i32> {
 }
 
 #[test]
-fn managers_on_full_disks_refuse_what_is_new_and_serve_everything_else() {
+fn full_manager_disks_reject_only_new_objects() {
     let cluster = Cluster::with_busybox(3, 0);
     cluster.create("m1", &["--name", "s", "--replicas", "3", "busybox", "sleep", "1000"]);
     cluster.create("m1", &["--name", "old", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
-    let disks = MANAGERS.map(|node| SmallDisk::under(&cluster, node, "cluster/raft", 48));
+    let disks = MANAGERS.map(|node| SmallDisk::mount(&cluster, node, "cluster/raft", 48));
     eventually("the managers are back", || create(&cluster, "m1", "first"));
     let daemons = pids(&cluster);
 
@@ -69,33 +69,34 @@ fn managers_on_full_disks_refuse_what_is_new_and_serve_everything_else() {
         // If it was the leader, it hands over to another manager.
         eventually("others take in what is new", || create(&cluster, disk.node, disk.node));
         eventually("the node's row says so", || {
-            let listed = cluster.ctl("m1", &["node", "ls"]).stdout;
-            let says = |line: &str| line.contains(disk.node) && line.contains(" left on ");
-            if listed.lines().any(says) { Ok(()) } else { Err(listed) }
+            let output = cluster.ctl("m1", &["node", "ls"]).stdout;
+            let reports_pressure =
+                |line: &str| line.contains(disk.node) && line.contains(" left on ");
+            if output.lines().any(reports_pressure) { Ok(()) } else { Err(output) }
         });
         disk.clear();
     }
 
     disks.iter().for_each(|disk| disk.fill(0));
-    let refused = eventually("what is new is refused", || match create(&cluster, "m2", "more") {
+    let error = eventually("what is new is refused", || match create(&cluster, "m2", "more") {
         Ok(()) => Err(cluster.ctl("m2", &["config", "rm", "more"]).ok()),
-        Err(refused) => Ok(refused),
+        Err(error) => Ok(error),
     });
-    assert!(refused.contains("no room on manager m") && refused.contains(" left on "), "{refused}");
-    let scaled = cluster.ctl("m1", &["service", "scale", "-d", "s=5"]).refused();
+    assert!(error.contains("no room on manager m") && error.contains(" left on "), "{error}");
+    let scaled = cluster.ctl("m1", &["service", "scale", "-d", "s=5"]).failure();
     assert!(scaled.contains("no room on manager m"), "{scaled}");
     // A daemon that is started on a full disk behaves in the same way.
     cluster.lab().kill("m3").expect("kill");
     cluster.lab().start("m3").expect("start");
     eventually("it answers", || {
-        let listed = cluster.ctl("m3", &["service", "ls", "--format", "{{.Name}}"]);
-        if listed.stdout.contains("old") { Ok(()) } else { Err(listed.stderr) }
+        let output = cluster.ctl("m3", &["service", "ls", "--format", "{{.Name}}"]);
+        if output.stdout.contains("old") { Ok(()) } else { Err(output.stderr) }
     });
     cluster.ctl("m2", &["service", "rm", "old"]).ok();
     cluster.ctl("m1", &["service", "scale", "-d", "s=2"]).ok();
     cluster.wait_running("m3", "s", 2);
-    let found = cluster.ctl("m1", &["doctor"]);
-    assert!(found.stdout.contains("nothing new is taken in any more"), "{found:?}");
+    let doctor = cluster.ctl("m1", &["doctor"]);
+    assert!(doctor.stdout.contains("nothing new is taken in any more"), "{doctor:?}");
 
     disks.iter().for_each(SmallDisk::clear);
     eventually("what is new is taken in again", || create(&cluster, "m1", "last"));
@@ -105,15 +106,15 @@ fn managers_on_full_disks_refuse_what_is_new_and_serve_everything_else() {
 }
 
 #[test]
-fn a_worker_without_room_takes_no_images_and_drops_output_until_it_has_room() {
+fn full_worker_disk_rejects_images_and_drops_logs() {
     let cluster = Cluster::with_busybox(1, 1);
-    let disk = SmallDisk::under(&cluster, "w1", "", 200);
+    let disk = SmallDisk::mount(&cluster, "w1", "", 200);
     let chatter = "i=0; while true; do i=$((i+1)); echo line $i; usleep 100000; done";
     let on_worker = ["--constraint", "node.role==worker"];
-    let says = ["--name", "says", "busybox", "sh", "-c", chatter];
-    cluster.create("m1", &[&on_worker[..], &says[..]].concat());
+    let logger = ["--name", "says", "busybox", "sh", "-c", chatter];
+    cluster.create("m1", &[&on_worker[..], &logger[..]].concat());
     cluster.wait_logged("m1", "says", "line 3");
-    let containers = cluster.containers();
+    let containers = cluster.container_pids();
     let archive = cluster.state_dir("m1").join("other.tar").display().to_string();
     let layer = "IN=$0; tar -xOf $IN $(tar -tf $IN | grep '[.]tar$')";
     let layer = layer.replace("$0", &busybox().display().to_string());
@@ -125,32 +126,29 @@ fn a_worker_without_room_takes_no_images_and_drops_output_until_it_has_room() {
     let new =
         ["--name", "new", "--restart-delay", "1s", "other:1", "/bin/busybox", "sleep", "1000"];
     cluster.create("m1", &[&on_worker[..], &new[..]].concat());
-    let refused = cluster.wait_error("m1", "new", "no room");
-    assert!(
-        refused.error.contains("on node w1: ") && refused.error.contains(" left on "),
-        "{refused:?}"
-    );
+    let error = cluster.wait_error("m1", "new", "no room");
+    assert!(error.error.contains("on node w1: ") && error.error.contains(" left on "), "{error:?}");
     let loaded =
         cluster.ctl("w1", &["image", "load", "-q", "-i", &busybox().display().to_string()]);
-    assert!(loaded.refused().contains("no room"));
+    assert!(loaded.failure().contains("no room"));
     wait_silent(&cluster, "says");
 
     disk.clear();
     cluster.wait_running("m1", "new", 1);
     let log = cluster.wait_logged("m1", "says", "bytes of output were dropped");
     assert!(log.contains("line 3"), "{log}");
-    assert!(cluster.containers().is_superset(&containers), "the container went on");
+    assert!(cluster.container_pids().is_superset(&containers), "the container went on");
 }
 
 /// Waits until a service that always prints has logged nothing for a while: its output is dropped.
 fn wait_silent(cluster: &Cluster, service: &str) {
-    const SILENCE: Duration = Duration::from_secs(1);
+    const QUIET_PERIOD: Duration = Duration::from_secs(1);
     let mut last = (String::new(), Instant::now());
     eventually("the output is dropped", || {
         let logged = cluster.ctl("m1", &["service", "logs", "--tail", "1", service]).ok();
         if logged != last.0 {
             last = (logged, Instant::now());
         }
-        if last.1.elapsed() < SILENCE { Err(last.0.clone()) } else { Ok(()) }
+        if last.1.elapsed() < QUIET_PERIOD { Err(last.0.clone()) } else { Ok(()) }
     });
 }

@@ -7,25 +7,25 @@ mod entitlements;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, eventually, program};
+use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
 /// Docker's command on m1, in a folder of its own.
 struct Docker {
     cluster: Cluster,
-    program: PathBuf,
-    folder: TempDir,
+    binary: PathBuf,
+    dir: TempDir,
     /// Whether it builds with BuildKit, as `DOCKER_BUILDKIT` says it.
     buildkit: &'static str,
 }
 
 impl Docker {
     fn start() -> Option<Self> {
-        let program = program("docker")?;
-        let cluster = Cluster::apart(1);
+        let binary = find_tool("docker")?;
+        let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let folder = TempDir::new().expect("a folder");
-        Some(Self { cluster, program, folder, buildkit: "0" })
+        let dir = TempDir::new().expect("a folder");
+        Some(Self { cluster, binary, dir, buildkit: "0" })
     }
 
     /// Runs a line of the shell in which `docker` is the command.
@@ -33,15 +33,15 @@ impl Docker {
         let host = format!("unix://{}", self.cluster.docker_socket("m1").display());
         let line = format!("docker() {{ command \"$program\" \"$@\"; }}\n{line}");
         let mut command = Command::new("sh");
-        command.args(["-c", &line]).current_dir(self.folder.path()).env("program", &self.program);
-        command.env("DOCKER_CONFIG", self.folder.path().join(".docker")).env("DOCKER_HOST", host);
-        Outcome::of(command.env("DOCKER_BUILDKIT", self.buildkit))
+        command.args(["-c", &line]).current_dir(self.dir.path()).env("program", &self.binary);
+        command.env("DOCKER_CONFIG", self.dir.path().join(".docker")).env("DOCKER_HOST", host);
+        Outcome::run(command.env("DOCKER_BUILDKIT", self.buildkit))
     }
 
     /// Writes files, by their paths.
     fn write(&self, files: &[(&str, &str)]) {
         for (path, text) in files {
-            let path = self.folder.path().join(path);
+            let path = self.dir.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).expect("writable");
             std::fs::write(path, text).expect("writable");
         }
@@ -54,7 +54,7 @@ impl Docker {
 }
 
 #[test]
-fn a_trigger_takes_files_from_a_stage_that_nothing_else_needs() {
+fn onbuild_trigger_copies_from_otherwise_unused_stage() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "FROM busybox AS files\nRUN echo made > /made\n\
         FROM busybox AS base\nONBUILD COPY --from=files /made /taken\nFROM base\n";
@@ -64,7 +64,7 @@ fn a_trigger_takes_files_from_a_stage_that_nothing_else_needs() {
 }
 
 #[test]
-fn stages_copy_from_one_another_and_unchanged_steps_come_from_the_cache() {
+fn multi_stage_build_caches_unchanged_steps() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "ARG BASE=busybox\n\
         FROM $BASE AS build\n\
@@ -90,8 +90,8 @@ fn stages_copy_from_one_another_and_unchanged_steps_come_from_the_cache() {
     assert!(first.contains("Successfully tagged app:latest"), "{first}");
     assert!(!first.contains("Using cache") && first.contains("Step 11/11 : CMD"), "{first}");
     assert_eq!(docker.run("docker run --rm app").ok(), "hello you 2 Dockerfile a.txt list");
-    let shown = "docker inspect -f '{{.Config.User}} {{.Config.Labels}}' app";
-    assert_eq!(docker.run(shown).ok(), "7 map[kind:demo owner:me]");
+    let inspect = "docker inspect -f '{{.Config.User}} {{.Config.Labels}}' app";
+    assert_eq!(docker.run(inspect).ok(), "7 map[kind:demo owner:me]");
     assert_eq!(docker.run("docker run --rm app stat -c %u:%g /app/a.txt").ok(), "7:8");
 
     let id = |name: &str| docker.run(&format!("docker inspect -f '{{{{.Id}}}}' {name}")).ok();
@@ -112,7 +112,7 @@ fn stages_copy_from_one_another_and_unchanged_steps_come_from_the_cache() {
 }
 
 #[test]
-fn today_s_instructions_work() {
+fn supports_modern_dockerfile_instructions() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "# syntax=docker/dockerfile:1\n\
         FROM busybox AS tools\n\
@@ -159,15 +159,15 @@ fn today_s_instructions_work() {
     assert_eq!(show("cat /runs"), "1");
     docker.build("--no-cache");
     assert_eq!(show("cat /runs"), "2");
-    let shown = "docker inspect -f '{{.Config.StopSignal}} {{.Config.Healthcheck.Interval}} \
+    let inspect = "docker inspect -f '{{.Config.StopSignal}} {{.Config.Healthcheck.Interval}} \
                  {{len .Config.ExposedPorts}} {{len .Config.Volumes}}' app";
-    assert_eq!(docker.run(shown).ok(), "SIGINT 5m0s 2 1");
+    assert_eq!(docker.run(inspect).ok(), "SIGINT 5m0s 2 1");
 }
 
 #[test]
-fn what_no_layer_can_have_is_refused_at_once() {
+fn rejects_files_that_layers_cannot_contain() {
     let Some(docker) = Docker::start() else { return };
-    for (command, why) in [
+    for (command, reason) in [
         ("touch /.wh.bin", "/.wh.bin: no image can have a name that begins with .wh."),
         // All of it is a hole.
         (
@@ -176,15 +176,15 @@ fn what_no_layer_can_have_is_refused_at_once() {
         ),
     ] {
         docker.write(&[("app/Dockerfile", &format!("FROM busybox\nRUN {command}\n"))]);
-        let refused = docker.run("docker build -t app app 2>&1 || true").ok();
-        assert!(refused.contains(why), "{refused}");
+        let output = docker.run("docker build -t app app 2>&1 || true").ok();
+        assert!(output.contains(reason), "{output}");
     }
 }
 
 #[test]
-fn errors_show_the_line_and_leave_nothing() {
+fn errors_report_line_and_leave_no_containers() {
     let Some(docker) = Docker::start() else { return };
-    for (dockerfile, why) in [
+    for (dockerfile, reason) in [
         ("FROM busybox\n\nRUN echo before && \\\n  exit 3\n", "returned a non-zero code: 3"),
         ("FROM busybox\n\nRUN echo before && \\\n  exit 3\n", "   3 | >>> RUN echo before"),
         ("FROM busybox\nRUNN x\n", "on line 2: unknown instruction: RUNN"),
@@ -195,17 +195,17 @@ fn errors_show_the_line_and_leave_nothing() {
         ("FROM busybox\nUSER none\nRUN true\n", "none"),
     ] {
         docker.write(&[("app/Dockerfile", dockerfile)]);
-        let refused = docker.run("docker build -t app app 2>&1 || true").ok();
-        assert!(refused.contains(why), "{dockerfile}: {refused}");
-        assert!(!refused.contains("Successfully"), "{refused}");
+        let output = docker.run("docker build -t app app 2>&1 || true").ok();
+        assert!(output.contains(reason), "{dockerfile}: {output}");
+        assert!(!output.contains("Successfully"), "{output}");
     }
-    let refused = docker.run("docker build --platform foobar app 2>&1 || true").ok();
-    assert!(refused.contains("unknown operating system"), "{refused}");
+    let output = docker.run("docker build --platform foobar app 2>&1 || true").ok();
+    assert!(output.contains("unknown operating system"), "{output}");
     assert_eq!(docker.run("docker ps -aq; docker images -q app").ok(), "");
 }
 
 #[test]
-fn a_build_that_nobody_waits_for_ends_with_its_containers() {
+fn client_disconnect_cancels_build() {
     let Some(docker) = Docker::start() else { return };
     docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo begun; sleep 1000\n")]);
     // As a function, it would be a child of what is killed.
@@ -214,12 +214,12 @@ fn a_build_that_nobody_waits_for_ends_with_its_containers() {
     assert_ne!(docker.run(line).ok(), "");
     eventually("the container is gone", || match docker.run("docker ps -aq").ok() {
         none if none.is_empty() => Ok(()),
-        left => Err(left),
+        remaining => Err(remaining),
     });
 }
 
 #[test]
-fn equal_files_and_times_make_equal_images() {
+fn builds_are_reproducible_with_source_date_epoch() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "FROM busybox\nWORKDIR /made\nCOPY . .\nRUN date > /dev/null; echo x > y\n";
     docker.write(&[("app/Dockerfile", dockerfile), ("app/file", "text")]);
@@ -235,7 +235,7 @@ fn equal_files_and_times_make_equal_images() {
 }
 
 #[test]
-fn swarmctl_builds_with_secrets_that_no_image_has() {
+fn swarmctl_build_keeps_secrets_out_of_image() {
     let Some(docker) = Docker::start() else { return };
     let dockerfile = "FROM busybox\n\
         RUN --mount=type=secret,id=key,required sha256sum < /run/secrets/key > /sum\n\
@@ -248,18 +248,18 @@ fn swarmctl_builds_with_secrets_that_no_image_has() {
         ("key", "k"),
     ]);
     docker.write(&[("app/.dockerignore", "*.log")]);
-    let path = |name: &str| docker.folder.path().join(name).display().to_string();
+    let path = |name: &str| docker.dir.path().join(name).display().to_string();
     let (file, secret) = (path("own.dockerfile"), format!("id=key,src={}", path("key")));
     let build = ["build", "-t", "app", "-f", &file, "--secret", &secret, &path("app")];
-    let told = docker.cluster.ctl("m1", &build).ok();
-    assert!(told.contains("Successfully tagged app:latest"), "{told}");
+    let output = docker.cluster.ctl("m1", &build).ok();
+    assert!(output.contains("Successfully tagged app:latest"), "{output}");
     let sum = docker.run("docker run --rm app").ok();
     assert!(
         sum.starts_with("8254c329a92850f6d539dd376f4816ee2764517da5e0235514af433164480d7a"),
         "{sum}"
     );
-    let left = "docker run --rm app sh -c 'ls -A /files; ls /run/secrets 2>/dev/null; true'";
-    assert_eq!(docker.run(left).ok(), "a");
-    let refused = docker.cluster.ctl("m1", &["build", "--no-cache", "-f", &file, &path("app")]);
-    assert!(refused.refused().contains("secret key not found"));
+    let list = "docker run --rm app sh -c 'ls -A /files; ls /run/secrets 2>/dev/null; true'";
+    assert_eq!(docker.run(list).ok(), "a");
+    let outcome = docker.cluster.ctl("m1", &["build", "--no-cache", "-f", &file, &path("app")]);
+    assert!(outcome.failure().contains("secret key not found"));
 }

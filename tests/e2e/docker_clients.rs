@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::Value;
-use support::{Cluster, Outcome, Running, Terminal, eventually, fetch, get, program, workspace};
+use support::{
+    BackgroundProcess, Cluster, Outcome, Terminal, eventually, fetch, find_tool, get, workspace,
+};
 use tempfile::TempDir;
 
 use crate::demo;
 
 /// The published port of Traefik.
-const FRONT: u16 = 8089;
+const TRAEFIK_PORT: u16 = 8089;
 /// Where Prometheus listens in the container whose network it uses.
-const PROMETHEUS: u16 = 9090;
+const PROMETHEUS_PORT: u16 = 9090;
 
 /// Where Docker's tools find the API of m1.
 fn docker_host(cluster: &Cluster) -> String {
@@ -20,7 +22,7 @@ fn docker_host(cluster: &Cluster) -> String {
 }
 
 /// Flags of a service that Traefik leads requests for `NAME.test` to.
-fn routed(name: &str) -> String {
+fn traefik_flags(name: &str) -> String {
     format!(
         "--network net --label traefik.enable=true \
          --label 'traefik.http.routers.{name}.rule=Host(`{name}.test`)' \
@@ -29,13 +31,13 @@ fn routed(name: &str) -> String {
 }
 
 #[test]
-fn traefik_leads_to_services_by_their_labels_and_follows_them() {
-    let Some(traefik) = program("traefik") else { return };
+fn traefik_routes_by_labels_and_tracks_changes() {
+    let Some(traefik) = find_tool("traefik") else { return };
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.web("one", &routed("one"));
+    cluster.create_web("one", &traefik_flags("one"));
     let create = format!(
-        "swarmctl service create -d --name front --network net --publish {FRONT}:80 \
+        "swarmctl service create -d --name front --network net --publish {TRAEFIK_PORT}:80 \
          --mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock \
          --mount type=bind,source={},target=/traefik,readonly --docker-socket read-only \
          busybox /traefik --entrypoints.web.address=:80 \
@@ -46,28 +48,28 @@ fn traefik_leads_to_services_by_their_labels_and_follows_them() {
     );
     cluster.shell("m1", &create).ok();
     let address = cluster.address("m1");
-    let ask = |name: &str| fetch(&address, FRONT, &format!("{name}.test/"));
-    let answered_by = |tasks: usize, name: &str| {
-        let mut seen = BTreeSet::new();
+    let request = |name: &str| fetch(&address, TRAEFIK_PORT, &format!("{name}.test/"));
+    let wait_for_backends = |tasks: usize, name: &str| {
+        let mut backends = BTreeSet::new();
         eventually(&format!("{tasks} tasks of {name} answer"), || {
-            seen.insert(ask(name)?);
-            if seen.len() == tasks { Ok(()) } else { Err(format!("{seen:?}")) }
+            backends.insert(request(name)?);
+            if backends.len() == tasks { Ok(()) } else { Err(format!("{backends:?}")) }
         });
     };
-    answered_by(1, "one");
+    wait_for_backends(1, "one");
     cluster.shell("m1", "swarmctl service scale -d one=3").ok();
-    answered_by(3, "one");
-    cluster.web("two", &routed("two"));
-    answered_by(1, "two");
+    wait_for_backends(3, "one");
+    cluster.create_web("two", &traefik_flags("two"));
+    wait_for_backends(1, "two");
     cluster.shell("m1", "swarmctl service rm one").ok();
-    eventually("nothing answers for a removed service", || match ask("one") {
-        Err(answer) if answer.contains(" 404 ") => Ok(()),
-        answer => Err(format!("{answer:?}")),
+    eventually("nothing answers for a removed service", || match request("one") {
+        Err(response) if response.contains(" 404 ") => Ok(()),
+        response => Err(format!("{response:?}")),
     });
 }
 
 /// The configuration of Prometheus: it looks for everything often.
-fn discovery(cluster: &Cluster) -> String {
+fn prometheus_config(cluster: &Cluster) -> String {
     let host = docker_host(cluster);
     let job = |role| {
         format!(
@@ -80,15 +82,15 @@ fn discovery(cluster: &Cluster) -> String {
 }
 
 /// The role, name and health of everything that Prometheus has found.
-fn found(answer: &str) -> Vec<String> {
-    let answer: Value = serde_json::from_str(answer).expect("Prometheus answers in JSON");
-    let targets = answer["data"]["activeTargets"].as_array().expect("a list of targets");
-    let mut found: Vec<String> = targets.iter().map(target).collect();
-    found.sort();
-    found
+fn active_targets(response: &str) -> Vec<String> {
+    let response: Value = serde_json::from_str(response).expect("Prometheus answers in JSON");
+    let targets = response["data"]["activeTargets"].as_array().expect("a list of targets");
+    let mut descriptions: Vec<String> = targets.iter().map(describe_target).collect();
+    descriptions.sort();
+    descriptions
 }
 
-fn target(target: &Value) -> String {
+fn describe_target(target: &Value) -> String {
     let labels = &target["discoveredLabels"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let role = text(&labels["job"]);
@@ -101,8 +103,8 @@ fn target(target: &Value) -> String {
 }
 
 #[test]
-fn prometheus_finds_tasks_services_and_nodes_and_scrapes_them() {
-    let Some(prometheus) = program("prometheus") else { return };
+fn prometheus_discovers_and_scrapes_swarm_targets() {
+    let Some(prometheus) = find_tool("prometheus") else { return };
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
     let serve = "mkdir /w; echo visits 1 > /w/metrics; exec httpd -f -p 80 -h /w";
@@ -112,27 +114,27 @@ fn prometheus_finds_tasks_services_and_nodes_and_scrapes_them() {
     );
     cluster.shell("m1", &create).ok();
     cluster.wait_running("m1", "web", 2);
-    let folder = TempDir::new().expect("a folder");
-    std::fs::write(folder.path().join("config.yml"), discovery(&cluster)).expect("writable");
+    let dir = TempDir::new().expect("a folder");
+    std::fs::write(dir.path().join("config.yml"), prometheus_config(&cluster)).expect("writable");
     let mut command = Command::new(prometheus);
     command.args(["--config.file=config.yml", "--storage.tsdb.path=data"]);
-    command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS}"));
-    command.current_dir(folder.path());
+    command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS_PORT}"));
+    command.current_dir(dir.path());
     // It reaches tasks as a service of their network does.
     let container = cluster.container("web", "m1");
-    let _running = container.in_network(|| Running::start(&mut command));
+    let _running = container.in_network(|| BackgroundProcess::start(&mut command));
     let expected = ["nodes m1", "services web up", "tasks web up", "tasks web up"];
     eventually("Prometheus scrapes all that there is", || {
         let page = "localhost/api/v1/targets?state=active";
-        let answer = container.in_network(|| fetch("127.0.0.1", PROMETHEUS, page))?;
-        let found = found(&answer);
-        if found == expected { Ok(()) } else { Err(format!("{found:?}\n{answer}")) }
+        let response = container.in_network(|| fetch("127.0.0.1", PROMETHEUS_PORT, page))?;
+        let targets = active_targets(&response);
+        if targets == expected { Ok(()) } else { Err(format!("{targets:?}\n{response}")) }
     });
 }
 
 #[test]
-fn lazydocker_lists_a_task_s_container_and_shows_its_log() {
-    let Some(lazydocker) = program("lazydocker") else { return };
+fn lazydocker_lists_task_container_and_shows_logs() {
+    let Some(lazydocker) = find_tool("lazydocker") else { return };
     let cluster = Cluster::with_busybox(1, 0);
     let greet = "echo good morning; sleep 1000";
     cluster.create("m1", &["--name", "web", "busybox", "sh", "-c", greet]);
@@ -141,15 +143,15 @@ fn lazydocker_lists_a_task_s_container_and_shows_its_log() {
     let mut command = Command::new(lazydocker);
     command.env("HOME", home.path()).env_remove("XDG_CONFIG_HOME").env("TERM", "xterm");
     let mut terminal = Terminal::run(command.env("DOCKER_HOST", docker_host(&cluster)));
-    terminal.shows("web.1.");
-    terminal.shows("good morning");
+    terminal.wait_for("web.1.");
+    terminal.wait_for("good morning");
     terminal.type_keys("q");
-    assert_eq!(terminal.ends(), Some(0));
+    assert_eq!(terminal.wait(), Some(0));
 }
 
 #[test]
-fn docker_deploys_the_demo_stack_shows_its_logs_and_removes_it() {
-    let Some(docker) = program("docker") else { return };
+fn docker_cli_deploys_and_removes_demo_stack() {
+    let Some(docker) = find_tool("docker") else { return };
     let cluster = Cluster::new(1, 0);
     demo::load_images(&cluster);
     let home = TempDir::new().expect("a folder");
@@ -157,7 +159,7 @@ fn docker_deploys_the_demo_stack_shows_its_logs_and_removes_it() {
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(workspace().join("deploy/demo"));
         command.env("docker", &docker).env("DOCKER_CONFIG", home.path());
-        Outcome::of(command.env("DOCKER_HOST", docker_host(&cluster)))
+        Outcome::run(command.env("DOCKER_HOST", docker_host(&cluster)))
     };
     // Older releases refuse a file without a version.
     let deploy = "(echo 'version: \"3.9\"'; cat compose.yaml) | $docker stack deploy -c - demo";

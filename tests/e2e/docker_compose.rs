@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use support::docker::DockerCli;
-use support::{Cluster, Outcome, eventually, get, program, workspace};
+use support::{Cluster, Outcome, eventually, find_tool, get, workspace};
 
 /// A host with the busybox image, and docker-compose for it.
 struct Host {
@@ -15,9 +15,9 @@ struct Host {
 impl Host {
     /// None if there is no docker-compose.
     fn new() -> Option<Self> {
-        let python = program("docker-compose/bin/python")?;
-        program("docker")?;
-        let cluster = Cluster::apart(1);
+        let python = find_tool("docker-compose/bin/python")?;
+        find_tool("docker")?;
+        let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
         let docker = DockerCli::on(&cluster, "m1")?;
         Some(Self { cluster, docker, python })
@@ -28,62 +28,62 @@ impl Host {
         let line = format!("{} -m compose {line}", self.python.display());
         let mut command = self.docker.shell_command(&line);
         command.current_dir(workspace().join("tests/e2e/docker_compose").join(project));
-        Outcome::of(&mut command)
+        Outcome::run(&mut command)
     }
 
     /// Waits until port `port` of the host answers with this page.
-    fn answers(&self, port: u16, page: &str) {
+    fn wait_for_page(&self, port: u16, page: &str) {
         eventually(&format!("{port} answers {page:?}"), || {
             match get(&self.cluster.address("m1"), port)? {
-                found if found == page => Ok(()),
+                body if body == page => Ok(()),
                 other => Err(other),
             }
         });
     }
 
     /// Containers, volumes and networks that were made.
-    fn made(&self) -> String {
+    fn resources(&self) -> String {
         let all = "docker ps -aq; docker volume ls -q; docker network ls -qf type=custom";
         self.docker.shell(all).ok()
     }
 }
 
 #[test]
-fn a_page_from_a_database_is_deployed_changed_and_removed() {
+fn deploys_recreates_and_removes_web_and_database() {
     let Some(host) = Host::new() else { return };
     let compose = |line: &str| host.compose("shop", line);
     compose("up -d").ok();
-    host.answers(8080, "first\n");
+    host.wait_for_page(8080, "first\n");
     eventually("the database is healthy", || match compose("ps").ok() {
-        listed if listed.contains("Up (healthy)") => Ok(()),
-        listed => Err(listed),
+        output if output.contains("Up (healthy)") => Ok(()),
+        output => Err(output),
     });
-    let said = compose("logs --no-color web").ok();
-    assert!(said.contains("web_1  | serves"), "{said}");
-    let asked = compose("exec -T web wget -qO- http://db:5432/rows");
-    assert_eq!((asked.code, &*asked.stdout), (Some(0), "first\n"));
+    let logs = compose("logs --no-color web").ok();
+    assert!(logs.contains("web_1  | serves"), "{logs}");
+    let outcome = compose("exec -T web wget -qO- http://db:5432/rows");
+    assert_eq!((outcome.code, &*outcome.stdout), (Some(0), "first\n"));
     assert_eq!(compose("exec -T web sh -c 'exit 4'").code, Some(4));
     assert_eq!(compose("run --rm --no-deps -T web echo once").ok(), "once");
 
     // What has changed is replaced, with its volumes.
     assert!(compose("up -d").stderr.contains("shop_web_1 is up-to-date"));
     compose("up -d --force-recreate").ok();
-    host.answers(8080, "first\n");
+    host.wait_for_page(8080, "first\n");
     compose("restart").ok();
-    host.answers(8080, "first\n");
+    host.wait_for_page(8080, "first\n");
     compose("down").ok();
-    assert_eq!(host.made(), "shop_rows");
+    assert_eq!(host.resources(), "shop_rows");
     compose("up -d").ok();
     compose("down -v").ok();
-    assert_eq!(host.made(), "");
+    assert_eq!(host.resources(), "");
 }
 
 #[test]
-fn settings_come_from_files_and_ports_are_published() {
+fn reads_settings_from_files_and_publishes_ports() {
     let Some(host) = Host::new() else { return };
     let compose = |line: &str| host.compose("settings", line);
     compose("up -d").ok();
-    host.answers(8081, "hello from here\n");
+    host.wait_for_page(8081, "hello from here\n");
     assert_eq!(compose("port app 80").ok(), "0.0.0.0:8081");
     assert!(compose("port --protocol udp app 53").ok().starts_with("0.0.0.0:"));
     assert_eq!(compose("exec -T app cat /host/app.env").ok(), "GREETING=hello");
@@ -91,22 +91,22 @@ fn settings_come_from_files_and_ports_are_published() {
     compose("stop").ok();
     assert!(get(&host.cluster.address("m1"), 8081).is_err());
     compose("start").ok();
-    host.answers(8081, "hello from here\n");
+    host.wait_for_page(8081, "hello from here\n");
     compose("down").ok();
-    assert_eq!(host.made(), "");
+    assert_eq!(host.resources(), "");
 }
 
 #[test]
-fn services_share_networks_are_started_again_and_have_replicas() {
+fn supports_network_modes_restarts_and_scaling() {
     let Some(host) = Host::new() else { return };
     let compose = |line: &str| host.compose("modes", line);
     compose("up -d --scale worker=3").ok();
     eventually("each has said what it is to say", || {
-        let said = compose("logs --no-color").ok();
-        let count = |line: &str| said.lines().filter(|said| said.ends_with(line)).count();
+        let logs = compose("logs --no-color").ok();
+        let count = |line: &str| logs.lines().filter(|entry| entry.ends_with(line)).count();
         let counts = [count("| m1"), count("| lo"), count("| works")];
         // One has failed and was started again, once.
-        if counts == [1, 2, 3] { Ok(()) } else { Err(said) }
+        if counts == [1, 2, 3] { Ok(()) } else { Err(logs) }
     });
     assert_eq!(compose("exec -T beside hostname").ok(), "m1");
     compose("up -d --scale worker=1").ok();
@@ -114,11 +114,11 @@ fn services_share_networks_are_started_again_and_have_replicas() {
     compose("kill").ok();
     compose("rm -f").ok();
     compose("down").ok();
-    assert_eq!(host.made(), "");
+    assert_eq!(host.resources(), "");
 }
 
 #[test]
-fn services_are_built_from_their_folders() {
+fn builds_services_from_their_directories() {
     let Some(host) = Host::new() else { return };
     let compose = |line: &str| host.compose("built", line);
     compose("build").ok();
@@ -126,5 +126,5 @@ fn services_are_built_from_their_folders() {
     assert_eq!(compose("run --rm -T other").ok(), "other");
     compose("up -d --build").ok();
     compose("down --rmi all").ok();
-    assert_eq!(host.made(), "");
+    assert_eq!(host.resources(), "");
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use support::{Cluster, Outcome, eventually, program};
+use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
 /// Hosts that are driven by `docker`.
@@ -25,7 +25,7 @@ impl Hosts {
 
     /// Runs `docker LINE` on a host.
     fn docker(&self, host: &str, line: &str) -> Outcome {
-        Outcome::of(&mut self.command(host, line))
+        Outcome::run(&mut self.command(host, line))
     }
 
     /// Answers the question of `docker swarm unlock`.
@@ -41,19 +41,19 @@ impl Hosts {
 }
 
 #[test]
-fn docker_makes_a_swarm_lets_a_node_join_turns_its_keys_and_ends_it() {
-    let Some(docker) = program("docker") else { return };
+fn docker_cli_manages_swarm_lifecycle() {
+    let Some(docker) = find_tool("docker") else { return };
     let home = TempDir::new().expect("a folder");
-    let hosts = Hosts { cluster: Cluster::apart(2), docker, home };
+    let hosts = Hosts { cluster: Cluster::unjoined(2), docker, home };
     let address = hosts.cluster.address("m1");
-    let made = hosts.docker("m1", &format!("swarm init --advertise-addr {address}")).ok();
-    assert!(made.contains("is now a manager"), "{made}");
+    let output = hosts.docker("m1", &format!("swarm init --advertise-addr {address}")).ok();
+    assert!(output.contains("is now a manager"), "{output}");
     let token = hosts.docker("m1", "swarm join-token -q worker").ok();
     let join = format!("swarm join --token {token} {address}:2377");
     let joined = hosts.docker("m2", &join).ok();
     assert!(joined.contains("joined a swarm as a worker"), "{joined}");
-    let refused = hosts.docker("m2", "node ls").refused();
-    assert!(refused.contains("not a swarm manager"), "{refused}");
+    let error = hosts.docker("m2", "node ls").failure();
+    assert!(error.contains("not a swarm manager"), "{error}");
 
     let root = hosts.docker("m1", "swarm ca").ok();
     let next = hosts.docker("m1", "swarm ca --rotate").ok();
@@ -65,17 +65,17 @@ fn docker_makes_a_swarm_lets_a_node_join_turns_its_keys_and_ends_it() {
     hosts.cluster.lab().stop("m1").expect("stop");
     hosts.cluster.lab().start("m1").expect("start");
     eventually("the manager is locked", || match hosts.docker("m1", "node ls").stderr {
-        said if said.contains("needs to be unlocked") => Ok(()),
-        said => Err(said),
+        stderr if stderr.contains("needs to be unlocked") => Ok(()),
+        stderr => Err(stderr),
     });
     assert!(hosts.unlock("m1", "SWMKEY-1-wrong").stderr.contains("invalid key"));
     hosts.unlock("m1", &key).ok();
-    let listed = hosts.docker("m1", "node ls --format {{.Hostname}}").ok();
-    assert_eq!(listed.lines().count(), 2, "{listed}");
+    let nodes = hosts.docker("m1", "node ls --format {{.Hostname}}").ok();
+    assert_eq!(nodes.lines().count(), 2, "{nodes}");
 
     hosts.docker("m2", "swarm leave").ok();
-    let refused = hosts.docker("m1", "swarm leave").refused();
-    assert!(refused.contains("--force"), "{refused}");
+    let error = hosts.docker("m1", "swarm leave").failure();
+    assert!(error.contains("--force"), "{error}");
     hosts.docker("m1", "swarm leave --force").ok();
     let state = hosts.docker("m1", "info --format {{.Swarm.LocalNodeState}}").ok();
     assert_eq!(state, "inactive");

@@ -11,25 +11,25 @@ use std::{fs, thread};
 
 use parking_lot::Mutex;
 use serde_json::Value;
-use support::{Cluster, Outcome, program, workspace};
+use support::{Cluster, Outcome, find_tool, workspace};
 use tar::{Archive, Entry, EntryType};
 use tempfile::TempDir;
 
-const PEER: &str = "DOCKERFILES_BY";
+const REFERENCE_HOST_VAR: &str = "DOCKERFILES_BY";
 /// Builds at the same time.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENCY: usize = 4;
 /// The folder that is built.
-const PROJECT: &str = "project";
+const DEFAULT_CONTEXT: &str = "project";
 /// Begins a Dockerfile that is for another one.
-const FOLDER: &str = "# context: ";
+const CONTEXT_DIRECTIVE: &str = "# context: ";
 /// Begins a Dockerfile whose list was written by hand, and says why.
-const STATED: &str = "# stated: ";
+const MANUAL_DIRECTIVE: &str = "# stated: ";
 /// Files that were copied are from before this time, and others are new.
-const COPIED: u64 = 1_600_000_000;
+const COPIED_BEFORE: u64 = 1_600_000_000;
 /// Most bytes of a text that the lists repeat.
-const SHORT: u64 = 300;
+const MAX_INLINE_SIZE: u64 = 300;
 /// What containers have, and not their images.
-const OF_CONTAINERS: [&str; 8] = [
+const RUNTIME_PATHS: [&str; 8] = [
     "/.dockerenv",
     "/dev",
     "/etc/hostname",
@@ -42,34 +42,34 @@ const OF_CONTAINERS: [&str; 8] = [
 
 /// Docker's command, and the engine that it asks.
 struct Docker {
-    program: PathBuf,
+    binary: PathBuf,
     host: String,
     buildkit: &'static str,
 }
 
 impl Docker {
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.binary);
         command.args(args).env("DOCKER_HOST", &self.host).env("DOCKER_BUILDKIT", self.buildkit);
         command
     }
 
     fn run(&self, args: &[&str]) -> String {
-        Outcome::of(&mut self.command(args)).ok()
+        Outcome::run(&mut self.command(args)).ok()
     }
 
     /// Builds an image and lists it. A second build must find everything in the cache.
-    fn list(&self, dockerfile: &Path, context: &Path, of_base: &BTreeSet<String>) -> String {
+    fn list(&self, dockerfile: &Path, context: &Path, base_files: &BTreeSet<String>) -> String {
         let text = fs::read_to_string(dockerfile).expect("a Dockerfile");
-        let folder = text.lines().next().and_then(|line| line.strip_prefix(FOLDER));
-        let context = context.join(folder.unwrap_or(PROJECT)).display().to_string();
+        let dir = text.lines().next().and_then(|line| line.strip_prefix(CONTEXT_DIRECTIVE));
+        let context = context.join(dir.unwrap_or(DEFAULT_CONTEXT)).display().to_string();
         let name = dockerfile.file_stem().expect("a name").to_string_lossy().to_lowercase();
         let file = dockerfile.display().to_string();
         let build = || self.run(&["build", "-q", "-t", &name, "-f", &file, &context]);
         let id = build();
         assert_eq!(build(), id, "{name} was built twice");
         let mut list = self.configuration(&name);
-        for line in self.files(&name).difference(of_base) {
+        for line in self.files(&name).difference(base_files) {
             list += line;
             list.push('\n');
         }
@@ -118,31 +118,34 @@ impl Docker {
             // Docker ends the names of folders with a slash.
             let path: PathBuf =
                 Path::new("/").join(entry.path().expect("a path")).components().collect();
-            let about = match entry.header().entry_type() {
+            let description = match entry.header().entry_type() {
                 EntryType::Link => {
                     let target = entry.link_name().expect("a path").expect("a target");
                     files[&Path::new("/").join(target)].clone()
                 }
-                _ => about(&mut entry),
+                _ => describe_entry(&mut entry),
             };
-            files.insert(path, about);
+            files.insert(path, description);
         }
-        files.retain(|path, _| !OF_CONTAINERS.iter().any(|own| path.starts_with(own)));
-        files.into_iter().map(|(path, about)| format!("{} {about}", path.display())).collect()
+        files.retain(|path, _| !RUNTIME_PATHS.iter().any(|prefix| path.starts_with(prefix)));
+        files
+            .into_iter()
+            .map(|(path, description)| format!("{} {description}", path.display()))
+            .collect()
     }
 }
 
-fn about(entry: &mut Entry<'_, &[u8]>) -> String {
+fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
     let header = entry.header().clone();
     let (mode, uid) = (header.mode().expect("a mode") & 0o7777, header.uid().expect("an owner"));
     let owner = format!("{uid}:{}", header.gid().expect("a group"));
-    let what = match header.entry_type() {
+    let contents = match header.entry_type() {
         EntryType::Directory => return format!("folder {mode:o} {owner}"),
         EntryType::Symlink => {
             let target = entry.link_name().expect("a path").expect("a target").into_owned();
             return format!("-> {} {owner}", target.display());
         }
-        EntryType::Regular if entry.size() <= SHORT => {
+        EntryType::Regular if entry.size() <= MAX_INLINE_SIZE => {
             let mut bytes = Vec::new();
             std::io::Read::read_to_end(entry, &mut bytes).expect("a file");
             String::from_utf8(bytes).map_or("binary".into(), |text| format!("{text:?}"))
@@ -151,63 +154,64 @@ fn about(entry: &mut Entry<'_, &[u8]>) -> String {
         other => format!("{other:?}"),
     };
     let extensions = entry.pax_extensions().expect("attributes").into_iter().flatten().flatten();
-    let has = |name: &str| extensions.filter_map(|it| it.key().ok()).any(|it| it.ends_with(name));
-    let may = if has("security.capability") { " with capabilities" } else { "" };
-    let time = if header.mtime().expect("a time") < COPIED { " copied" } else { "" };
-    format!("{mode:o} {owner}{may}{time} {what}")
+    let has =
+        |name: &str| extensions.filter_map(|item| item.key().ok()).any(|item| item.ends_with(name));
+    let caps = if has("security.capability") { " with capabilities" } else { "" };
+    let time = if header.mtime().expect("a time") < COPIED_BEFORE { " copied" } else { "" };
+    format!("{mode:o} {owner}{caps}{time} {contents}")
 }
 
 #[test]
-fn images_are_what_docker_makes_of_the_same_dockerfiles() {
-    let Some(program) = program("docker") else { return };
-    let folder = workspace().join("tests/e2e/dockerfiles");
+fn built_images_match_docker() {
+    let Some(binary) = find_tool("docker") else { return };
+    let dir = workspace().join("tests/e2e/dockerfiles");
     let context = TempDir::new().expect("a folder");
     let mut fill = Command::new("sh");
-    Outcome::of(fill.arg(folder.join("context.sh")).current_dir(context.path())).ok();
-    let (peer, mut cluster) = (std::env::var(PEER).ok(), None);
-    let host = peer.clone().unwrap_or_else(|| {
-        let cluster = cluster.insert(Cluster::apart(1));
+    Outcome::run(fill.arg(dir.join("context.sh")).current_dir(context.path())).ok();
+    let (reference, mut cluster) = (std::env::var(REFERENCE_HOST_VAR).ok(), None);
+    let host = reference.clone().unwrap_or_else(|| {
+        let cluster = cluster.insert(Cluster::unjoined(1));
         cluster.load_busybox("m1");
         format!("unix://{}", cluster.docker_socket("m1").display())
     });
-    let docker = Docker { program, host, buildkit: if peer.is_some() { "1" } else { "0" } };
-    let of_base = docker.files("busybox");
-    let entries = fs::read_dir(&folder).expect("Dockerfiles").flatten().map(|it| it.path());
-    let is_stated =
-        |path: &Path| fs::read_to_string(path).expect("a Dockerfile").starts_with(STATED);
+    let docker = Docker { binary, host, buildkit: if reference.is_some() { "1" } else { "0" } };
+    let base_files = docker.files("busybox");
+    let entries = fs::read_dir(&dir).expect("Dockerfiles").flatten().map(|entry| entry.path());
+    let is_manual =
+        |path: &Path| fs::read_to_string(path).expect("a Dockerfile").starts_with(MANUAL_DIRECTIVE);
     let is_built = |path: &PathBuf| {
-        path.extension().is_some_and(|it| it == "Dockerfile")
-            && !(peer.is_some() && is_stated(path))
+        path.extension().is_some_and(|ext| ext == "Dockerfile")
+            && !(reference.is_some() && is_manual(path))
     };
     let files: Vec<PathBuf> = entries.filter(is_built).collect();
-    let (waiting, different) = (Mutex::new(files.iter()), Mutex::new(Vec::new()));
+    let (queue, diffs) = (Mutex::new(files.iter()), Mutex::new(Vec::new()));
     let work = || {
-        while let Some(file) = { waiting.lock().next() } {
-            let list = docker.list(file, context.path(), &of_base);
+        while let Some(file) = { queue.lock().next() } {
+            let list = docker.list(file, context.path(), &base_files);
             let expected = file.with_extension("txt");
-            if peer.is_some() {
+            if reference.is_some() {
                 fs::write(&expected, list).expect("writable");
             } else {
                 let expected = fs::read_to_string(&expected).expect("a list");
-                different.lock().extend(difference(file, &expected, &list));
+                diffs.lock().extend(difference(file, &expected, &list));
             }
         }
     };
     thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..MAX_CONCURRENCY {
             scope.spawn(work);
         }
     });
-    let different = different.into_inner();
-    assert!(different.is_empty(), "{}", different.join("\n"));
+    let diffs = diffs.into_inner();
+    assert!(diffs.is_empty(), "{}", diffs.join("\n"));
 }
 
 /// Lines that only one of two lists has.
-fn difference(file: &Path, expected: &str, made: &str) -> Option<String> {
-    let (expected, made): (BTreeSet<&str>, BTreeSet<&str>) =
-        (expected.lines().collect(), made.lines().collect());
-    let docker = expected.difference(&made).map(|line| format!("  Docker: {line}"));
-    let ours = made.difference(&expected).map(|line| format!("  here:   {line}"));
-    let lines: Vec<String> = docker.chain(ours).collect();
+fn difference(file: &Path, expected: &str, actual: &str) -> Option<String> {
+    let (expected, actual): (BTreeSet<&str>, BTreeSet<&str>) =
+        (expected.lines().collect(), actual.lines().collect());
+    let docker = expected.difference(&actual).map(|line| format!("  Docker: {line}"));
+    let extra = actual.difference(&expected).map(|line| format!("  here:   {line}"));
+    let lines: Vec<String> = docker.chain(extra).collect();
     (!lines.is_empty()).then(|| format!("{}\n{}", file.display(), lines.join("\n")))
 }

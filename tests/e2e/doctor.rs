@@ -5,35 +5,35 @@ use support::{Cluster, eventually};
 
 fn diagnosis(cluster: &Cluster, node: &str) -> (Option<i32>, Value) {
     let outcome = cluster.ctl(node, &["doctor", "--format", "json"]);
-    let found = serde_json::from_str(&outcome.stdout);
-    (outcome.code, found.unwrap_or_else(|error| panic!("{error}: {outcome:?}")))
+    let report = serde_json::from_str(&outcome.stdout);
+    (outcome.code, report.unwrap_or_else(|error| panic!("{error}: {outcome:?}")))
 }
 
 /// Waits until the doctor on `node` prints a line with all of these words.
-fn wait_said(cluster: &Cluster, node: &str, words: &[&str]) {
-    eventually(&format!("the doctor says {words:?}"), || {
+fn wait_for_problem(cluster: &Cluster, node: &str, expected: &[&str]) {
+    eventually(&format!("the doctor says {expected:?}"), || {
         let outcome = cluster.ctl(node, &["doctor"]);
-        let said = words.iter().all(|word| outcome.stdout.contains(word));
+        let reported = expected.iter().all(|text| outcome.stdout.contains(text));
         match outcome.code {
-            Some(1) if said => Ok(()),
+            Some(1) if reported => Ok(()),
             _ => Err(format!("{outcome:?}")),
         }
     });
 }
 
 #[test]
-fn the_doctor_tries_everything_from_every_node_and_names_what_is_wrong() {
+fn doctor_probes_from_every_node_and_reports_faults() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.web("web", "--network net --publish 8097:80 --replicas 2");
+    cluster.create_web("web", "--network net --publish 8097:80 --replicas 2");
     cluster.wait_running("m1", "web", 2);
     eventually("all is well", || match diagnosis(&cluster, "m1") {
-        (Some(0), found) if found["Healthy"] == true => Ok(()),
-        wrong => Err(format!("{wrong:#?}")),
+        (Some(0), report) if report["Healthy"] == true => Ok(()),
+        other => Err(format!("{other:#?}")),
     });
-    let (_, found) = diagnosis(&cluster, "m1");
-    assert_eq!(found["Nodes"].as_array().map(Vec::len), Some(2));
-    for node in found["Nodes"].as_array().unwrap() {
+    let (_, report) = diagnosis(&cluster, "m1");
+    assert_eq!(report["Nodes"].as_array().map(Vec::len), Some(2));
+    for node in report["Nodes"].as_array().unwrap() {
         assert!(node["Tried"]["addresses"].as_u64() >= Some(3), "{node}");
         assert_eq!(node["Tried"]["published ports"], 2, "{node}");
     }
@@ -42,19 +42,23 @@ fn the_doctor_tries_everything_from_every_node_and_names_what_is_wrong() {
     assert_eq!(worker.code, Some(0), "{worker:?}");
     assert!(worker.stdout.contains("not checked: whether services have all"), "{worker:?}");
     // No program listens on the port.
-    cluster.sleepers("deaf", "--publish 8098:80 --network net");
+    cluster.create_idle("deaf", "--publish 8098:80 --network net");
     cluster.wait_running("m1", "deaf", 1);
-    wait_said(&cluster, "m1", &["published port", ":8098 of", "service deaf", "port 80"]);
+    wait_for_problem(&cluster, "m1", &["published port", ":8098 of", "service deaf", "port 80"]);
     cluster.shell("m1", "swarmctl service rm deaf").ok();
-    cluster.sleepers("homeless", "--constraint node.labels.disk==ssd");
-    wait_said(&cluster, "m1", &["service homeless: 0 of 1 tasks run", "service ps homeless"]);
+    cluster.create_idle("homeless", "--constraint node.labels.disk==ssd");
+    wait_for_problem(
+        &cluster,
+        "m1",
+        &["service homeless: 0 of 1 tasks run", "service ps homeless"],
+    );
     cluster.shell("m1", "swarmctl service rm homeless").ok();
     cluster.lab().cut("w1").unwrap();
-    wait_said(&cluster, "m1", &["node w1: ", "not checked: anything on node w1"]);
-    wait_said(&cluster, "w1", &["managers: none of them answers this node"]);
+    wait_for_problem(&cluster, "m1", &["node w1: ", "not checked: anything on node w1"]);
+    wait_for_problem(&cluster, "w1", &["managers: none of them answers this node"]);
     cluster.lab().heal("w1").unwrap();
     eventually("all is well again", || match diagnosis(&cluster, "m1") {
         (Some(0), _) => Ok(()),
-        wrong => Err(format!("{wrong:#?}")),
+        other => Err(format!("{other:#?}")),
     });
 }

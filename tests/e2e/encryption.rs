@@ -8,19 +8,19 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::{Cluster, Container, Relay, eventually};
-use swarm_overlay_net::kernel::capture::{Capture, Captured};
+use swarm_overlay_net::kernel::capture::{Capture, CaptureStats};
 
 /// A text that is sent in the networks and must not be found on the wire.
-const WORD: &[u8; 32] = b"what-nobody-but-the-two-may-read";
-const PATIENCE: Duration = Duration::from_secs(3);
+const MARKER: &[u8; 32] = b"what-nobody-but-the-two-may-read";
+const IO_TIMEOUT: Duration = Duration::from_secs(3);
 /// The process for a node's encrypted networks.
-const TUNNEL: &str = "swarmd-tunnel";
+const WIREGUARD_PROCESS: &str = "swarmd-wireguard";
 /// Bytes of a transfer that are generated at a time.
-const PIECE: usize = 1 << 20;
+const CHUNK_SIZE: usize = 1 << 20;
 
 /// Captures packets on the links of a node.
-fn listen(cluster: &Cluster, node: &str) -> Capture {
-    cluster.lab().in_network(node, || Capture::start(WORD)).unwrap().unwrap()
+fn start_capture(cluster: &Cluster, node: &str) -> Capture {
+    cluster.lab().in_network(node, || Capture::start(MARKER)).unwrap().unwrap()
 }
 
 /// Echoes bytes on port 9000 of a container until the test ends.
@@ -29,28 +29,32 @@ fn echo(container: &Container) {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             std::thread::spawn(move || {
-                let mut word = [0; WORD.len()];
-                while stream.read_exact(&mut word).and_then(|()| stream.write_all(&word)).is_ok() {}
+                let mut buffer = [0; MARKER.len()];
+                while stream
+                    .read_exact(&mut buffer)
+                    .and_then(|()| stream.write_all(&buffer))
+                    .is_ok()
+                {}
             });
         }
     });
 }
 
 /// Opens a connection and exchanges one message on it.
-fn say(from: &Container, to: &str) -> Result<(), String> {
-    let ask = || -> std::io::Result<()> {
+fn round_trip(from: &Container, to: &str) -> Result<(), String> {
+    let exchange = || -> std::io::Result<()> {
         let to = format!("{to}:9000").parse().unwrap();
-        let mut stream = TcpStream::connect_timeout(&to, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.write_all(WORD)?;
-        stream.read_exact(&mut [0; WORD.len()])
+        let mut stream = TcpStream::connect_timeout(&to, IO_TIMEOUT)?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.write_all(MARKER)?;
+        stream.read_exact(&mut [0; MARKER.len()])
     };
-    from.in_network(ask).map_err(|error| error.to_string())
+    from.in_network(exchange).map_err(|error| error.to_string())
 }
 
 #[test]
-fn nothing_can_be_read_on_the_wire_while_nodes_join_keys_turn_and_processes_are_killed() {
-    let cluster = Cluster::apart(3);
+fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
+    let cluster = Cluster::unjoined(3);
     cluster.ctl("m1", &["init"]).ok();
     cluster.load_busybox("m1");
     let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
@@ -60,47 +64,56 @@ fn nothing_can_be_read_on_the_wire_while_nodes_join_keys_turn_and_processes_are_
     };
     join("m2");
     cluster.shell("m1", "swarmctl network create net").ok();
-    let wires = ["m1", "m2", "m3"].map(|node| listen(&cluster, node));
-    cluster.sleepers("all", "--network net --mode global");
+    let captures = ["m1", "m2", "m3"].map(|node| start_capture(&cluster, node));
+    cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
-    let (near, far) = (cluster.container("all", "m1"), cluster.container("all", "m2"));
-    echo(&far);
-    let address = far.address();
-    let (done, said) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "m2"));
+    echo(&remote);
+    let address = remote.address();
+    let (done, round_trips) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // This connection stays open during everything that follows.
             while !done.load(Ordering::Relaxed) {
-                said.fetch_add(usize::from(say(&near, &address).is_ok()), Ordering::Relaxed);
+                round_trips.fetch_add(
+                    usize::from(round_trip(&local, &address).is_ok()),
+                    Ordering::Relaxed,
+                );
             }
         });
         join("m3");
         cluster.wait_running("m1", "all", 3);
         let third = cluster.container("all", "m3");
-        eventually("the new node takes part", || say(&third, &address));
+        eventually("the new node takes part", || round_trip(&third, &address));
         cluster.shell("m1", "swarmctl network rotate-keys").ok();
         cluster.lab().kill("m2").expect("kill");
-        eventually("what runs goes on without the daemon", || say(&third, &address));
-        let before = cluster.process("m2", TUNNEL).unwrap();
+        eventually("what runs goes on without the daemon", || round_trip(&third, &address));
+        let before = cluster.process("m2", WIREGUARD_PROCESS).unwrap();
         cluster.lab().start("m2").expect("start");
-        eventually("the daemon is back", || say(&near, &address));
-        assert_eq!(cluster.process("m2", TUNNEL), Ok(before), "the daemon took it up again");
+        eventually("the daemon is back", || round_trip(&local, &address));
+        assert_eq!(
+            cluster.process("m2", WIREGUARD_PROCESS),
+            Ok(before),
+            "the daemon took it up again"
+        );
         kill(Pid::from_raw(before), Signal::SIGKILL).unwrap();
-        eventually("another one carries on", || match cluster.process("m2", TUNNEL)? {
-            pid if pid == before => Err("it still runs".to_owned()),
-            _ => say(&near, &address),
+        eventually("another one carries on", || {
+            match cluster.process("m2", WIREGUARD_PROCESS)? {
+                pid if pid == before => Err("it still runs".to_owned()),
+                _ => round_trip(&local, &address),
+            }
         });
         done.store(true, Ordering::Relaxed);
     });
-    assert!(said.load(Ordering::Relaxed) > 0);
-    for wire in wires {
-        let heard = wire.finish();
-        assert!(heard.frames > 0 && heard.marked == 0, "{heard:?}");
+    assert!(round_trips.load(Ordering::Relaxed) > 0);
+    for capture in captures {
+        let captured = capture.finish();
+        assert!(captured.frames > 0 && captured.marked == 0, "{captured:?}");
     }
 }
 
 #[test]
-fn a_network_is_verified_from_every_node_and_a_plain_one_shows_what_that_means() {
+fn verify_distinguishes_encrypted_from_plaintext_networks() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create sealed").ok();
     cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
@@ -110,36 +123,36 @@ fn a_network_is_verified_from_every_node_and_a_plain_one_shows_what_that_means()
     };
     let unused = verify("sealed");
     assert!(unused.stderr.starts_with("nothing to verify"), "{unused:?}");
-    cluster.sleepers("all", "--network sealed --network open --mode global");
+    cluster.create_idle("all", "--network sealed --network open --mode global");
     cluster.wait_running("m1", "all", 2);
     let expected = "m1 w1 unreadable refused 1390\nw1 m1 unreadable refused 1390";
     eventually("the sealed one is", || match verify("sealed") {
-        said if said.stdout.trim() == expected => Ok(()),
-        said => Err(format!("{said:?}")),
+        outcome if outcome.stdout.trim() == expected => Ok(()),
+        outcome => Err(format!("{outcome:?}")),
     });
     verify("sealed").ok();
     let expected = "m1 w1 readable refused 1450\nw1 m1 readable refused 1450";
     assert_eq!(verify("open").ok(), expected);
-    let shown = cluster.ctl("m1", &["network", "inspect", "-v", "sealed"]).ok();
-    assert!(shown.contains("\"ReadableOnTheWire\": false"), "{shown}");
-    assert!(shown.contains("VXLAN in WireGuard 110 = 1390"), "{shown}");
-    let refused = cluster.ctl("m1", &["network", "verify", "nowhere"]).refused();
-    assert!(refused.contains("nowhere not found"), "{refused}");
+    let inspect = cluster.ctl("m1", &["network", "inspect", "-v", "sealed"]).ok();
+    assert!(inspect.contains("\"ReadableOnTheWire\": false"), "{inspect}");
+    assert!(inspect.contains("VXLAN in WireGuard 110 = 1390"), "{inspect}");
+    let error = cluster.ctl("m1", &["network", "verify", "nowhere"]).failure();
+    assert!(error.contains("nowhere not found"), "{error}");
     let (one, other) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
     echo(&other);
-    let heard: Vec<Captured> = (other.addresses().iter())
+    let captured: Vec<CaptureStats> = (other.addresses().iter())
         .map(|address| {
-            let wire = listen(&cluster, "m1");
-            say(&one, address).unwrap();
-            wire.finish()
+            let capture = start_capture(&cluster, "m1");
+            round_trip(&one, address).unwrap();
+            capture.finish()
         })
         .collect();
-    assert!(heard[0].marked == 0 && heard[1].marked > 0, "{heard:?}");
+    assert!(captured[0].marked == 0 && captured[1].marked > 0, "{captured:?}");
 }
 
 /// The byte at this offset of a transfer.
-fn byte(place: usize) -> u8 {
-    ((place as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
+fn byte(offset: usize) -> u8 {
+    ((offset as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
 }
 
 /// Sends bytes from one container to another, and compares them on arrival.
@@ -150,62 +163,62 @@ fn transfer(from: &Container, to: &Container, length: usize) {
     let (mut receiver, _) = listener.accept().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for start in (0..length).step_by(PIECE) {
-                let piece: Vec<u8> = (start..length.min(start + PIECE)).map(byte).collect();
-                sender.write_all(&piece).unwrap();
+            for start in (0..length).step_by(CHUNK_SIZE) {
+                let chunk: Vec<u8> = (start..length.min(start + CHUNK_SIZE)).map(byte).collect();
+                sender.write_all(&chunk).unwrap();
             }
             sender.shutdown(std::net::Shutdown::Write).unwrap();
         });
-        let (mut place, mut piece) = (0, vec![0; PIECE]);
+        let (mut offset, mut chunk) = (0, vec![0; CHUNK_SIZE]);
         loop {
-            let read = receiver.read(&mut piece).unwrap();
-            let wrong = (0..read).find(|n| piece[*n] != byte(place + n));
-            assert_eq!(wrong, None, "bytes from {place} on are others");
-            place += read;
+            let read = receiver.read(&mut chunk).unwrap();
+            let mismatch = (0..read).find(|n| chunk[*n] != byte(offset + n));
+            assert_eq!(mismatch, None, "bytes from {offset} on are others");
+            offset += read;
             if read == 0 {
                 break;
             }
         }
-        assert_eq!(place, length, "bytes that came");
+        assert_eq!(offset, length, "bytes that came");
     });
 }
 
 /// MiB that are sent in each direction. `cargo xtask bench transfer` sends more than a test run.
 fn size() -> usize {
-    let asked = std::env::var("SWARM_TRANSFER_MIB").ok().and_then(|text| text.parse().ok());
-    asked.unwrap_or(16) << 20
+    let mib = std::env::var("SWARM_TRANSFER_MIB").ok().and_then(|text| text.parse().ok());
+    mib.unwrap_or(16) << 20
 }
 
 #[test]
-fn what_is_sent_arrives_byte_for_byte_over_a_wire_that_loses_and_reorders() {
+fn transfer_is_intact_over_lossy_reordering_link() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.sleepers("all", "--network net --mode global");
+    cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
-    let (near, far) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
-    echo(&far);
-    eventually("they reach each other", || say(&near, &far.address()));
-    let relay = Relay::before(&cluster, "m1");
+    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
+    echo(&remote);
+    eventually("they reach each other", || round_trip(&local, &remote.address()));
+    let relay = Relay::start(&cluster, "m1");
     // For m1 the other node now has another address, and m1 answers to that one.
-    for (from, to) in [(&far, &near), (&near, &far)] {
-        let begun = std::time::Instant::now();
+    for (from, to) in [(&remote, &local), (&local, &remote)] {
+        let start = std::time::Instant::now();
         transfer(from, to, size());
-        println!("{} MiB in {:.1?}", size() >> 20, begun.elapsed());
+        println!("{} MiB in {:.1?}", size() >> 20, start.elapsed());
     }
-    let passed = relay.remove();
-    assert!(passed > 2 * size() / 1400, "{passed} datagrams went through the relay");
+    let relayed = relay.remove();
+    assert!(relayed > 2 * size() / 1400, "{relayed} datagrams went through the relay");
     // The node has its old address again.
-    eventually("they reach each other", || say(&near, &far.address()));
-    transfer(&near, &far, 1 << 20);
+    eventually("they reach each other", || round_trip(&local, &remote.address()));
+    transfer(&local, &remote, 1 << 20);
 }
 
 #[test]
-fn a_node_behind_an_address_translation_is_reached_by_the_others() {
+fn node_behind_nat_is_reachable() {
     let cluster = Cluster::with_busybox(1, 1);
     // An address translation gives the packets of w1 another source. Packets to w1's own address are dropped. The rules use a
     // connection tracking zone of their own, as existing flows are not translated.
-    let own = cluster.address("w1");
-    let (net, _) = own.rsplit_once('.').unwrap();
+    let address = cluster.address("w1");
+    let (net, _) = address.rsplit_once('.').unwrap();
     let translate = format!(
         "ip address add {net}.250/32 dev eth0
          nft 'table ip translation {{
@@ -221,22 +234,24 @@ fn a_node_behind_an_address_translation_is_reached_by_the_others() {
     );
     cluster.on_host("w1", &translate).ok();
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.sleepers("all", "--network net --mode global");
+    cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
-    let (near, far) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
-    echo(&near);
-    echo(&far);
-    eventually("the node behind the translation is reached", || say(&near, &far.address()));
-    eventually("and reaches the other", || say(&far, &near.address()));
-    transfer(&near, &far, 1 << 20);
-    let known = cluster.on_host("w1", "nft list table ip translation").ok();
-    assert!(known.contains(".250"), "{known}");
+    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
+    echo(&local);
+    echo(&remote);
+    eventually("the node behind the translation is reached", || {
+        round_trip(&local, &remote.address())
+    });
+    eventually("and reaches the other", || round_trip(&remote, &local.address()));
+    transfer(&local, &remote, 1 << 20);
+    let rules = cluster.on_host("w1", "nft list table ip translation").ok();
+    assert!(rules.contains(".250"), "{rules}");
     // Networks that are not encrypted identify a node by its address only.
     cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
-    cluster.sleepers("plain", "--network open --mode global");
+    cluster.create_idle("plain", "--network open --mode global");
     cluster.wait_running("m1", "plain", 2);
     eventually("the doctor names the node", || match cluster.ctl("m1", &["doctor"]) {
-        said if said.stdout.contains("way from w1 (network open)") => Ok(()),
-        said => Err(format!("{said:?}")),
+        outcome if outcome.stdout.contains("way from w1 (network open)") => Ok(()),
+        outcome => Err(format!("{outcome:?}")),
     });
 }

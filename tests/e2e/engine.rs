@@ -6,13 +6,13 @@ use std::path::Path;
 use support::{Cluster, eventually};
 
 /// A file in a folder that the task sees. The task waits until the test makes it.
-fn flag_folder() -> (tempfile::TempDir, String) {
+fn flag_dir() -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().expect("a folder");
     let mount = format!("type=bind,source={},target=/flag", dir.path().display());
     (dir, mount)
 }
 
-fn raise(dir: &Path, name: &str) {
+fn set_flag(dir: &Path, name: &str) {
     std::fs::write(dir.join(name), "").expect("the folder is writable");
 }
 
@@ -22,9 +22,9 @@ fn raw_log(cluster: &Cluster, service: &str) -> String {
 }
 
 #[test]
-fn containers_go_on_without_the_daemon_and_it_learns_later_what_they_did() {
+fn containers_outlive_daemon_and_are_reconciled_on_restart() {
     let cluster = Cluster::with_busybox(1, 0);
-    let (dir, mount) = flag_folder();
+    let (dir, mount) = flag_dir();
     let count = "i=0; while :; do i=$((i+1)); echo $i; usleep 20000; done";
     cluster.create("m1", &["--name", "steady", "busybox", "sh", "-c", count]);
     let wait = "while [ ! -e /flag/go ]; do usleep 20000; done; echo bye; exit 3";
@@ -32,34 +32,34 @@ fn containers_go_on_without_the_daemon_and_it_learns_later_what_they_did() {
     cluster.create("m1", &[&once[..], &["busybox", "sh", "-c", wait]].concat());
     cluster.wait_running("m1", "steady", 1);
     cluster.wait_running("m1", "brief", 1);
-    let before = cluster.containers();
+    let before = cluster.container_pids();
     assert_eq!(before.len(), 2);
 
     cluster.lab().kill("m1").expect("kill");
-    raise(dir.path(), "go");
+    set_flag(dir.path(), "go");
     eventually("the brief one ends", || {
-        let left = cluster.containers();
-        if left.len() == 1 { Ok(()) } else { Err(format!("{left:?}")) }
+        let remaining = cluster.container_pids();
+        if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
     cluster.lab().start("m1").expect("start");
-    let ended = cluster.wait_state("m1", "brief", "Failed");
-    assert_eq!(ended.error, "task: non-zero exit (3)");
+    let task = cluster.wait_state("m1", "brief", "Failed");
+    assert_eq!(task.error, "task: non-zero exit (3)");
     assert_eq!(raw_log(&cluster, "brief"), "bye\n");
 
     cluster.wait_running("m1", "steady", 1);
     assert_eq!(cluster.tasks("m1", "steady").len(), 1, "it was not restarted");
-    assert!(cluster.containers().is_subset(&before) && cluster.containers().len() == 1);
-    let so_far = raw_log(&cluster, "steady").lines().count();
+    assert!(cluster.container_pids().is_subset(&before) && cluster.container_pids().len() == 1);
+    let line_count = raw_log(&cluster, "steady").lines().count();
     let log = eventually("the log goes on", || {
         let log = raw_log(&cluster, "steady");
-        if log.lines().count() > so_far { Ok(log) } else { Err(log) }
+        if log.lines().count() > line_count { Ok(log) } else { Err(log) }
     });
     let numbers: Vec<usize> = log.lines().map(|line| line.parse().expect("a number")).collect();
     assert_eq!(numbers, (1..=numbers.len()).collect::<Vec<_>>(), "no line is lost or doubled");
 }
 
 #[test]
-fn a_task_that_ends_or_cannot_start_says_how() {
+fn task_reports_exit_and_start_failures() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases: [(&str, &[&str], &[&str], &str); 8] = [
         ("code", &[], &["sh", "-c", "exit 7"], "task: non-zero exit (7)"),
@@ -96,8 +96,8 @@ fn a_task_that_ends_or_cannot_start_says_how() {
         cluster.create("m1", &[&fixed, *flags, &["busybox"], *command].concat());
     }
     for (name, _, _, reason) in &cases {
-        let ended = cluster.wait_error("m1", name, reason);
-        assert!(["Failed", "Rejected"].contains(&ended.state.as_str()), "{ended:?}");
+        let task = cluster.wait_error("m1", name, reason);
+        assert!(["Failed", "Rejected"].contains(&task.state.as_str()), "{task:?}");
     }
     let log = raw_log(&cluster, "pids") + &cluster.ctl("m1", &["service", "logs", "pids"]).stderr;
     assert!(log.contains("can't fork"), "{log}");
@@ -128,12 +128,12 @@ fn cgroup_value(pid: u32, controller: &str, v1: &str, v2: &str) -> String {
 }
 
 #[test]
-fn limits_are_set_in_the_kernel() {
+fn limits_are_applied_to_cgroups() {
     let cluster = Cluster::with_busybox(1, 0);
     let limits = ["--limit-cpu", "0.5", "--limit-memory", "32M", "--limit-pids", "20"];
     cluster.create("m1", &[&limits[..], &["--name", "s", "busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 1);
-    let pid = *cluster.containers().first().expect("one container");
+    let pid = *cluster.container_pids().first().expect("one container");
     let cpu = cgroup_value(pid, "cpu", "cpu.cfs_quota_us", "cpu.max");
     assert!(cpu == "50000" || cpu == "50000 100000", "{cpu}");
     assert_eq!(cgroup_value(pid, "memory", "memory.limit_in_bytes", "memory.max"), "33554432");
@@ -141,32 +141,32 @@ fn limits_are_set_in_the_kernel() {
 }
 
 #[test]
-fn a_stopped_task_gets_its_signal_and_is_killed_after_its_grace_period() {
+fn stop_sends_signal_then_kills_after_grace_period() {
     let cluster = Cluster::with_busybox(1, 0);
-    let (dir, mount) = flag_folder();
-    let polite = "trap 'echo asked >/flag/polite; exit 0' USR1; while :; do usleep 20000; done";
-    let deaf = "trap '' TERM; while :; do usleep 20000; done";
+    let (dir, mount) = flag_dir();
+    let graceful = "trap 'echo asked >/flag/polite; exit 0' USR1; while :; do usleep 20000; done";
+    let ignores_term = "trap '' TERM; while :; do usleep 20000; done";
     let create = ["service", "create", "-d", "-q", "--mount", &mount, "--name"];
-    let own: [&[&str]; 2] = [
-        &["polite", "--stop-signal", "USR1", "busybox", "sh", "-c", polite],
-        &["deaf", "--stop-grace-period", "700ms", "busybox", "sh", "-c", deaf],
+    let services: [&[&str]; 2] = [
+        &["polite", "--stop-signal", "USR1", "busybox", "sh", "-c", graceful],
+        &["deaf", "--stop-grace-period", "700ms", "busybox", "sh", "-c", ignores_term],
     ];
-    for flags in own {
+    for flags in services {
         cluster.ctl("m1", &[&create, flags].concat()).ok();
     }
     cluster.wait_running("m1", "polite", 1);
     cluster.wait_running("m1", "deaf", 1);
     cluster.ctl("m1", &["service", "rm", "polite", "deaf"]).ok();
     eventually("both are gone", || {
-        let left = cluster.containers();
-        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        let remaining = cluster.container_pids();
+        if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
-    let asked = std::fs::read_to_string(dir.path().join("polite")).expect("it was asked");
-    assert_eq!(asked, "asked\n");
+    let marker = std::fs::read_to_string(dir.path().join("polite")).expect("it was asked");
+    assert_eq!(marker, "asked\n");
 }
 
 #[test]
-fn ended_tasks_are_replaced_as_the_restart_policy_says() {
+fn exited_tasks_follow_restart_policy() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases = [
         ("none", "none", "exit 1", 1),
@@ -176,15 +176,15 @@ fn ended_tasks_are_replaced_as_the_restart_policy_says() {
     ];
     for (name, condition, script, _) in cases {
         let policy = ["--restart-condition", condition, "--restart-delay", "50ms"];
-        let most = ["--restart-max-attempts", "2", "--name", name];
+        let attempts = ["--restart-max-attempts", "2", "--name", name];
         let command = ["busybox", "sh", "-c", script];
-        cluster.create("m1", &[&policy[..], &most[..], &command[..]].concat());
+        cluster.create("m1", &[&policy[..], &attempts[..], &command[..]].concat());
     }
     for (name, _, _, runs) in cases {
         eventually(&format!("{name} ran {runs} times"), || {
             let tasks = cluster.tasks("m1", name);
-            let ended = tasks.iter().filter(|t| ["Failed", "Complete"].contains(&&*t.state));
-            if ended.count() >= runs { Ok(()) } else { Err(format!("{tasks:#?}")) }
+            let exited = tasks.iter().filter(|t| ["Failed", "Complete"].contains(&&*t.state));
+            if exited.count() >= runs { Ok(()) } else { Err(format!("{tasks:#?}")) }
         });
     }
     // Only services whose restart policy allows it have new tasks.
@@ -194,9 +194,9 @@ fn ended_tasks_are_replaced_as_the_restart_policy_says() {
 }
 
 #[test]
-fn a_container_is_what_its_spec_says() {
+fn container_matches_spec() {
     let cluster = Cluster::with_busybox(1, 0);
-    let (dir, bind) = flag_folder();
+    let (dir, bind) = flag_dir();
     std::fs::write(dir.path().join("given"), "from the host\n").expect("writable");
     let script = "echo user=$(id -u):$(id -g) groups=$(id -G); echo env=$A,$NODE; echo dir=$PWD; \
          echo host=$(hostname); touch /x 2>/dev/null && echo root=writable; \
@@ -229,20 +229,20 @@ fn a_container_is_what_its_spec_says() {
     let lines: Vec<&str> =
         log.lines().filter_map(|line| line.split_once("| ")).map(|(_, text)| text).collect();
     assert!(lines.len() > 5, "{log}");
-    let seen: BTreeMap<&str, &str> = lines.iter().filter_map(|l| l.split_once('=')).collect();
-    assert_eq!(seen["user"], "1000:1001 groups=1001", "{log}");
-    assert_eq!(seen["env"], "b c,m1", "{log}");
-    assert_eq!((seen["dir"], seen["host"]), ("/usr/bin", "s-1"), "{log}");
-    assert!(!seen.contains_key("root") && !seen.contains_key("bind"), "{log}");
+    let values: BTreeMap<&str, &str> = lines.iter().filter_map(|l| l.split_once('=')).collect();
+    assert_eq!(values["user"], "1000:1001 groups=1001", "{log}");
+    assert_eq!(values["env"], "b c,m1", "{log}");
+    assert_eq!((values["dir"], values["host"]), ("/usr/bin", "s-1"), "{log}");
+    assert!(!values.contains_key("root") && !values.contains_key("bind"), "{log}");
     assert!(lines.contains(&"from the host") && lines.contains(&"tmpfs"), "{log}");
     let volumes = cluster.ctl("m1", &["volume", "ls", "--format", "{{.Name}}"]).ok();
     assert_eq!(volumes, "data");
 }
 
 #[test]
-fn a_task_runs_when_its_health_check_says_so_and_fails_when_it_no_longer_does() {
+fn health_check_gates_running_and_fails_unhealthy_task() {
     let cluster = Cluster::with_busybox(1, 0);
-    let (dir, mount) = flag_folder();
+    let (dir, mount) = flag_dir();
     let health = [
         "--health-cmd",
         "test -e /flag/ok",
@@ -259,20 +259,20 @@ fn a_task_runs_when_its_health_check_says_so_and_fails_when_it_no_longer_does() 
     let command = ["busybox", "sleep", "1000"];
     cluster.create("m1", &[&health[..], &policy[..], &command[..]].concat());
     cluster.wait_state("m1", "s", "Starting");
-    eventually("its container is there", || match cluster.containers().len() {
+    eventually("its container is there", || match cluster.container_pids().len() {
         1 => Ok(()),
         n => Err(format!("{n} containers")),
     });
     assert_eq!(cluster.tasks("m1", "s")[0].state, "Starting", "it is not healthy yet");
-    raise(dir.path(), "ok");
+    set_flag(dir.path(), "ok");
     cluster.wait_running("m1", "s", 1);
     std::fs::remove_file(dir.path().join("ok")).expect("it is there");
-    let ended = cluster.wait_error("m1", "s", "unhealthy");
-    assert_eq!(ended.state, "Failed");
+    let task = cluster.wait_error("m1", "s", "unhealthy");
+    assert_eq!(task.state, "Failed");
 }
 
 #[test]
-fn security_options_reach_the_container_or_the_task_says_why_not() {
+fn security_options_are_applied_or_rejected() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = tempfile::tempdir().expect("a folder");
     let profile = dir.path().join("no-mkdir.json");

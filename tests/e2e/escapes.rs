@@ -9,27 +9,27 @@ use support::docker::DockerCli;
 use support::{Cluster, Outcome};
 
 /// Attempts of each race. They are lost within a few by engines that can lose them.
-const RACES: usize = 25;
+const RACE_ATTEMPTS: usize = 25;
 
 /// A host with a container, and a folder that belongs to nobody in it.
 struct Target {
     cluster: Cluster,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Target {
     fn new() -> Self {
-        let cluster = Cluster::apart(1);
+        let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("marker"), "the host's").expect("writable");
-        let target = Self { cluster, folder };
+        let dir = tempfile::tempdir().expect("a folder");
+        fs::write(dir.path().join("marker"), "the host's").expect("writable");
+        let target = Self { cluster, dir };
         target.ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
         target
     }
 
-    fn ctl(&self, words: &[&str]) -> Outcome {
-        self.cluster.ctl("m1", words)
+    fn ctl(&self, args: &[&str]) -> Outcome {
+        self.cluster.ctl("m1", args)
     }
 
     /// Runs a shell command in the container.
@@ -38,7 +38,7 @@ impl Target {
     }
 
     fn path(&self) -> &str {
-        self.folder.path().to_str().expect("UTF-8")
+        self.dir.path().to_str().expect("UTF-8")
     }
 
     /// Does `work` again and again while a shell command in the container goes on.
@@ -46,21 +46,21 @@ impl Target {
         let mut racing = self.cluster.ctl_command("m1", &["exec", "box", "sh", "-c", line]);
         let racing = racing.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let mut racing = racing.expect("swarmctl starts");
-        (0..RACES).for_each(|_| work());
+        (0..RACE_ATTEMPTS).for_each(|_| work());
         racing.kill().and_then(|()| racing.wait()).expect("it runs until then");
     }
 
     fn assert_untouched(&self) {
-        let names = fs::read_dir(self.folder.path()).expect("it is there");
+        let names = fs::read_dir(self.dir.path()).expect("it is there");
         let names: Vec<_> = names.map(|entry| entry.expect("an entry").file_name()).collect();
         assert_eq!(names, ["marker"]);
-        let marker = fs::read_to_string(self.folder.path().join("marker")).expect("readable");
+        let marker = fs::read_to_string(self.dir.path().join("marker")).expect("readable");
         assert_eq!(marker, "the host's");
     }
 }
 
 #[test]
-fn a_program_that_is_the_engine_s_own_cannot_be_written() {
+fn container_cannot_overwrite_shim_binary() {
     // CVE-2019-5736
     let target = Target::new();
     let shim = support::binary("swarmd-shim");
@@ -77,67 +77,69 @@ fn a_program_that_is_the_engine_s_own_cannot_be_written() {
 }
 
 #[test]
-fn no_folder_of_the_host_is_left_open_for_a_command() {
+fn host_directory_fds_do_not_leak_into_commands() {
     // CVE-2024-21626
     let target = Target::new();
     for number in 0..24 {
         for process in ["self", "1"] {
-            let folder = format!("/proc/{process}/fd/{number}");
+            let dir = format!("/proc/{process}/fd/{number}");
             let up = format!("cat ./{0} ../../../../../../../..{0}", target.path());
             let line = format!("{up}/marker; ls -d $PWD/..");
-            let said = target.ctl(&["exec", "-w", &folder, "box", "sh", "-c", &line]);
-            assert!(!said.stdout.contains("the host's"), "{said:#?}");
-            let said = target.ctl(&["run", "--rm", "-w", &folder, "busybox", "sh", "-c", &line]);
-            assert!(!said.stdout.contains("the host's"), "{said:#?}");
+            let outcome = target.ctl(&["exec", "-w", &dir, "box", "sh", "-c", &line]);
+            assert!(!outcome.stdout.contains("the host's"), "{outcome:#?}");
+            let outcome = target.ctl(&["run", "--rm", "-w", &dir, "busybox", "sh", "-c", &line]);
+            assert!(!outcome.stdout.contains("the host's"), "{outcome:#?}");
         }
     }
 }
 
 #[test]
-fn a_path_that_changes_while_it_is_copied_or_mounted_leads_nowhere_else() {
+fn symlink_swap_during_copy_or_mount_cannot_escape() {
     // CVE-2018-15664, CVE-2021-30465
     let target = Target::new();
-    let own = tempfile::tempdir().expect("a folder");
-    fs::write(own.path().join("written"), "from outside").expect("writable");
-    let (written, copied) = (own.path().join("written"), own.path().join("copied"));
-    let [written, copied] = [&written, &copied].map(|path| path.to_str().expect("UTF-8"));
-    let exchange = |place: &str| {
+    let local = tempfile::tempdir().expect("a folder");
+    fs::write(local.path().join("written"), "from outside").expect("writable");
+    let (source, destination) = (local.path().join("written"), local.path().join("copied"));
+    let [source, destination] = [&source, &destination].map(|path| path.to_str().expect("UTF-8"));
+    let swap_loop = |parent: &str| {
         format!(
-            "mkdir -p {place}/way; while :; do mv {place}/way {place}/real; ln -s {0} {place}/way; \
-             rm {place}/way; mv {place}/real {place}/way; done",
+            "mkdir -p {parent}/way; while :; do mv {parent}/way {parent}/real; ln -s {0} {parent}/way; \
+             rm {parent}/way; mv {parent}/real {parent}/way; done",
             target.path()
         )
     };
-    target.race(&exchange("/tmp"), || {
-        target.ctl(&["cp", written, "box:/tmp/way/"]);
-        target.ctl(&["cp", "box:/tmp/way/marker", copied]);
+    target.race(&swap_loop("/tmp"), || {
+        target.ctl(&["cp", source, "box:/tmp/way/"]);
+        target.ctl(&["cp", "box:/tmp/way/marker", destination]);
     });
-    assert!(!Path::new(copied).exists());
+    assert!(!Path::new(destination).exists());
     target.assert_untouched();
 
     target.ctl(&["rm", "-f", "box"]).ok();
     target
         .ctl(&["run", "-d", "--name", "box", "-v", "shared:/shared", "busybox", "sleep", "999"])
         .ok();
-    target.race(&exchange("/shared"), || {
+    target.race(&swap_loop("/shared"), || {
         let line = "echo x > /shared/way/written; ls /shared/way";
-        let words = ["-v", "shared:/shared", "--tmpfs", "/shared/way", "busybox", "sh", "-c", line];
-        let said = target.ctl(&[&["run", "--rm"], &words[..]].concat());
-        assert!(!said.stdout.contains("marker"), "{said:#?}");
+        let args = ["-v", "shared:/shared", "--tmpfs", "/shared/way", "busybox", "sh", "-c", line];
+        let outcome = target.ctl(&[&["run", "--rm"], &args[..]].concat());
+        assert!(!outcome.stdout.contains("marker"), "{outcome:#?}");
     });
     target.assert_untouched();
 }
 
 #[test]
-fn devices_that_are_links_by_now_write_nothing_of_the_host() {
+fn symlinked_devices_cannot_write_to_host() {
     // CVE-2025-31133, CVE-2025-52565
     let target = Target::new();
     let value = || fs::read_to_string("/proc/sys/kernel/core_pattern").expect("readable");
     let before = value();
     let marker = format!("{}/marker", target.path());
     for name in ["null", "ptmx", "console", "tty", "stdin", "pts"] {
-        for end in ["/proc/sys/kernel/core_pattern", &marker] {
-            target.sh(&format!("umount /dev/{name}; rm -rf /dev/{name}; ln -s {end} /dev/{name}"));
+        for link_target in ["/proc/sys/kernel/core_pattern", &marker] {
+            target.sh(&format!(
+                "umount /dev/{name}; rm -rf /dev/{name}; ln -s {link_target} /dev/{name}"
+            ));
             target.ctl(&["exec", "-d", "box", "sh", "-c", "echo broken"]);
             target.ctl(&["exec", "-t", "box", "sh", "-c", "echo broken"]);
         }
@@ -149,7 +151,7 @@ fn devices_that_are_links_by_now_write_nothing_of_the_host() {
 }
 
 #[test]
-fn no_combination_of_build_mounts_and_symlinks_reaches_the_host() {
+fn build_mounts_and_symlinks_cannot_reach_host() {
     let target = Target::new();
     let (host, context) = (target.path(), tempfile::tempdir().expect("a directory"));
     fs::write(context.path().join("file"), "from the context").expect("writable");
@@ -190,7 +192,7 @@ fn no_combination_of_build_mounts_and_symlinks_reaches_the_host() {
 }
 
 #[test]
-fn docker_cp_respects_a_read_only_root_and_copies_the_root_directory() {
+fn docker_cp_respects_read_only_root_filesystem() {
     let target = Target::new();
     let Some(docker) = DockerCli::on(&target.cluster, "m1") else { return };
     let local = tempfile::tempdir().expect("a directory");
@@ -200,6 +202,6 @@ fn docker_cp_respects_a_read_only_root_and_copies_the_root_directory() {
     let rejected = shell("docker cp file ro:/vol/out/");
     assert!(rejected.stderr.contains("container rootfs is marked read-only"), "{rejected:#?}");
     shell("docker cp file ro:/vol/").ok();
-    let copied = shell("docker cp ro:/ out && ! test -e out/etc/file && cat out/vol/file");
-    assert_eq!(copied.ok(), "text");
+    let output = shell("docker cp ro:/ out && ! test -e out/etc/file && cat out/vol/file");
+    assert_eq!(output.ok(), "text");
 }

@@ -3,13 +3,14 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
-use support::{Cluster, Outcome, Terminal, eventually, program};
+use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 
 /// A cluster with the tasks s.1 and s.2 on w1, which is no manager.
 fn cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
-    let place = ["--constraint", "node.hostname==w1", "--replicas", "2"];
-    cluster.create("m1", &[&["--name", "s"], &place[..], &["busybox", "sleep", "1000"]].concat());
+    let placement = ["--constraint", "node.hostname==w1", "--replicas", "2"];
+    cluster
+        .create("m1", &[&["--name", "s"], &placement[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 2);
     cluster
 }
@@ -21,52 +22,52 @@ fn with_input(command: &mut Command, input: &str) -> Outcome {
     let mut child = command.spawn().expect("the command starts");
     let mut stdin = child.stdin.take().expect("piped");
     let input = input.to_owned();
-    let typing = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
+    let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output().expect("its output");
-    typing.join().expect("no panic").expect("all of it is read");
+    writer.join().expect("no panic").expect("all of it is read");
     Outcome::from_output(line, output)
 }
 
 #[test]
-fn a_terminal_leads_to_a_task_on_another_node() {
+fn interactive_exec_reaches_task_on_remote_node() {
     let cluster = cluster();
     let shell = cluster.ctl_command("m1", &["exec", "-it", "-e", "PS1=> ", "s.2", "sh"]);
     let mut terminal = Terminal::run(&shell);
-    terminal.shows("> ");
+    terminal.wait_for("> ");
     terminal.type_keys("tty; stty size; echo $TERM\n");
-    let shown = terminal.shows("xterm\r\n");
-    assert!(shown.contains("/dev/pts/0\r\n24 80\r\n"), "{shown:?}");
+    let output = terminal.wait_for("xterm\r\n");
+    assert!(output.contains("/dev/pts/0\r\n24 80\r\n"), "{output:?}");
     terminal.resize(50, 132);
     eventually("the shell's terminal has the new size", || {
         terminal.type_keys("stty size\n");
-        let shown = terminal.shows("\n> ");
-        if shown.contains("50 132") { Ok(()) } else { Err(shown) }
+        let output = terminal.wait_for("\n> ");
+        if output.contains("50 132") { Ok(()) } else { Err(output) }
     });
     // The shell survives what interrupts its command.
     terminal.type_keys("echo begun; sleep 1000\n");
-    terminal.shows("\nbegun");
+    terminal.wait_for("\nbegun");
     terminal.type_keys("\x03");
     terminal.type_keys("exit 5\n");
-    assert_eq!(terminal.ends(), Some(5));
+    assert_eq!(terminal.wait(), Some(5));
 
     // The command goes on without its user.
     let line = "echo up; while [ ! -e /go ]; do usleep 10000; done; touch /left";
     let mut terminal =
         Terminal::run(&cluster.ctl_command("m1", &["exec", "-it", "s.2", "sh", "-c", line]));
-    terminal.shows("up");
+    terminal.wait_for("up");
     terminal.type_keys("\x10\x11");
-    assert_eq!(terminal.ends(), Some(0));
+    assert_eq!(terminal.wait(), Some(0));
     cluster.ctl("m1", &["exec", "s.2", "touch", "/go"]).ok();
     eventually("the command goes on", || {
         match cluster.ctl("m1", &["exec", "s.2", "ls", "/left"]) {
-            found if found.code == Some(0) => Ok(()),
+            outcome if outcome.code == Some(0) => Ok(()),
             missing => Err(missing.stderr),
         }
     });
 }
 
 #[test]
-fn a_command_has_its_streams_its_exit_code_and_its_user_wherever_it_runs() {
+fn exec_forwards_streams_exit_code_and_user() {
     let cluster = cluster();
     let exec = |args: &[&str]| cluster.ctl("m1", &[&["exec"], args].concat());
     let sh = |flags: &[&str], line| exec(&[flags, &["s.1", "sh", "-c", line]].concat());
@@ -75,46 +76,46 @@ fn a_command_has_its_streams_its_exit_code_and_its_user_wherever_it_runs() {
     assert!(echo.stdout == long && echo.code == Some(0), "{} bytes", echo.stdout.len());
 
     let flags = ["-u", "1000:1000", "-w", "/etc", "-e", "A=b"];
-    let said = sh(&flags, "echo $A $PWD $(id -u); echo wrong >&2; exit 7");
+    let outcome = sh(&flags, "echo $A $PWD $(id -u); echo wrong >&2; exit 7");
     let expected = (Some(7), "b /etc 1000\n", "wrong\n");
-    assert_eq!((said.code, &*said.stdout, &*said.stderr), expected);
+    assert_eq!((outcome.code, &*outcome.stdout, &*outcome.stderr), expected);
     for (command, code) in [("nothere", 127), ("/etc/passwd", 126)] {
-        let refused = exec(&["s.1", command]);
-        assert_eq!(refused.code, Some(code), "{refused:#?}");
-        refused.refused();
+        let outcome = exec(&["s.1", command]);
+        assert_eq!(outcome.code, Some(code), "{outcome:#?}");
+        outcome.failure();
     }
     exec(&["-d", "s.1", "sh", "-c", "seq 99999; touch /done"]).ok();
     eventually("what runs detached does its work", || match exec(&["s.1", "ls", "/done"]) {
-        found if found.code == Some(0) => Ok(()),
+        outcome if outcome.code == Some(0) => Ok(()),
         missing => Err(missing.stderr),
     });
 
     let container = cluster.ctl("m1", &["service", "ps", "-q", "s"]).ok();
     let task = container.lines().next().expect("a task");
     assert_eq!(exec(&[task, "echo", "found"]).ok(), "found");
-    let several = exec(&["s", "true"]).refused();
-    assert!(several.contains("name one of them: s.1 on w1, s.2 on w1"), "{several}");
-    assert!(exec(&["t.1", "true"]).refused().contains("no such container, task or service: t.1"));
+    let ambiguous = exec(&["s", "true"]).failure();
+    assert!(ambiguous.contains("name one of them: s.1 on w1, s.2 on w1"), "{ambiguous}");
+    assert!(exec(&["t.1", "true"]).failure().contains("no such container, task or service: t.1"));
     // Other containers are compared with a task's, wherever it is.
-    let made = |when: &str| {
+    let filtered = |when: &str| {
         let filter = format!("{when}=s.1");
-        let names = ["ps", "--nodes", "--format", "{{.Names}}", "--filter", &filter];
-        cluster.ctl("m1", &names).ok()
+        let args = ["ps", "--nodes", "--format", "{{.Names}}", "--filter", &filter];
+        cluster.ctl("m1", &args).ok()
     };
-    let others = made("since") + &made("before");
-    assert!(others.contains("s.2") && !others.contains("s.1"), "{others}");
-    let held = ["s.1", "grep", "CapEff", "/proc/self/status"];
-    assert_ne!(exec(&held).ok(), exec(&[&["--privileged"][..], &held].concat()).ok());
+    let names = filtered("since") + &filtered("before");
+    assert!(names.contains("s.2") && !names.contains("s.1"), "{names}");
+    let read_caps = ["s.1", "grep", "CapEff", "/proc/self/status"];
+    assert_ne!(exec(&read_caps).ok(), exec(&[&["--privileged"][..], &read_caps].concat()).ok());
 
     let dir = tempfile::tempdir().expect("a folder");
     std::fs::create_dir(dir.path().join("site")).expect("writable");
     std::fs::write(dir.path().join("site/page"), "hello").expect("writable");
-    let place = |name: &str| dir.path().join(name).display().to_string();
-    cluster.ctl("m1", &["cp", &place("site"), "s.1:/srv"]).ok();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    cluster.ctl("m1", &["cp", &path("site"), "s.1:/srv"]).ok();
     assert_eq!(exec(&["s.1", "cat", "/srv/page"]).ok(), "hello");
-    cluster.ctl("m1", &["cp", "s.1:/srv/page", &place("back")]).ok();
-    assert_eq!(std::fs::read_to_string(place("back")).expect("a copy"), "hello");
-    let missing = cluster.ctl("m1", &["cp", "s.1:/none", &place("none")]).refused();
+    cluster.ctl("m1", &["cp", "s.1:/srv/page", &path("back")]).ok();
+    assert_eq!(std::fs::read_to_string(path("back")).expect("a copy"), "hello");
+    let missing = cluster.ctl("m1", &["cp", "s.1:/none", &path("none")]).failure();
     assert!(missing.contains(":/none: no such file"), "{missing}");
 
     // A worker knows its own tasks only.
@@ -133,8 +134,8 @@ fn a_command_has_its_streams_its_exit_code_and_its_user_wherever_it_runs() {
 }
 
 #[test]
-fn docker_runs_commands_in_the_containers_of_a_node() {
-    let Some(docker) = program("docker") else { return };
+fn docker_cli_execs_and_attaches_to_task_container() {
+    let Some(docker) = find_tool("docker") else { return };
     let cluster = Cluster::with_busybox(1, 0);
     let line = "while [ ! -e /go ]; do echo beat; usleep 20000; done; echo err >&2; exit 3";
     let flags = ["--name", "s", "--restart-condition", "none", "busybox", "sh", "-c", line];
@@ -146,28 +147,28 @@ fn docker_runs_commands_in_the_containers_of_a_node() {
         command.args(["--host", &host]).args(args);
         command
     };
-    let run = |args: &[&str]| Outcome::of(&mut command(args));
+    let run = |args: &[&str]| Outcome::run(&mut command(args));
     let container = run(&["ps", "-q"]).ok();
     let exec = |args: &[&str]| run(&[&["exec"], args].concat());
 
     let flags = ["-u", "1000", "-w", "/etc", "-e", "A=b", &container, "sh", "-c"];
-    let said = exec(&[&flags[..], &["echo $A $PWD $(id -u); echo wrong >&2; exit 7"]].concat());
+    let outcome = exec(&[&flags[..], &["echo $A $PWD $(id -u); echo wrong >&2; exit 7"]].concat());
     let expected = (Some(7), "b /etc 1000\n", "wrong\n");
-    assert_eq!((said.code, &*said.stdout, &*said.stderr), expected);
+    assert_eq!((outcome.code, &*outcome.stdout, &*outcome.stderr), expected);
     assert_eq!(exec(&[&container, "nothere"]).code, Some(126));
     let echo = with_input(&mut command(&["exec", "-i", &container, "cat"]), "to and fro\n");
     assert_eq!((echo.code, &*echo.stdout), (Some(0), "to and fro\n"));
 
     let shell = command(&["exec", "-it", "-e", "PS1=> ", &container, "sh"]);
     let mut terminal = Terminal::run(&shell);
-    terminal.shows("> ");
+    terminal.wait_for("> ");
     eventually("the shell's terminal has the user's size", || {
         terminal.type_keys("stty size\n");
-        let shown = terminal.shows("\n> ");
-        if shown.contains("24 80") { Ok(()) } else { Err(shown) }
+        let output = terminal.wait_for("\n> ");
+        if output.contains("24 80") { Ok(()) } else { Err(output) }
     });
     terminal.type_keys("exit 5\n");
-    assert_eq!(terminal.ends(), Some(5));
+    assert_eq!(terminal.wait(), Some(5));
 
     let mut attached = command(&["attach", &container]);
     let attached = attached.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -176,12 +177,13 @@ fn docker_runs_commands_in_the_containers_of_a_node() {
     assert_eq!(lines.next().expect("a line").expect("text"), "beat");
     exec(&["-d", &container, "touch", "/go"]).ok();
     lines.for_each(|line| assert_eq!(line.expect("text"), "beat"));
-    let ended = Outcome::from_output("docker attach".into(), attached.wait_with_output().unwrap());
-    assert_eq!((ended.code, &*ended.stderr), (Some(3), "err\n"));
+    let outcome =
+        Outcome::from_output("docker attach".into(), attached.wait_with_output().unwrap());
+    assert_eq!((outcome.code, &*outcome.stderr), (Some(3), "err\n"));
 }
 
 #[test]
-fn a_followed_symlink_does_not_choose_the_name_of_the_copy() {
+fn copy_of_followed_symlink_keeps_link_name() {
     let cluster = cluster();
     let line = "mkdir /e; touch /.profile /e/key; ln -s /.profile /file; ln -s /e/. /directory";
     cluster.ctl("m1", &["exec", "s.1", "sh", "-c", line]).ok();
@@ -190,6 +192,6 @@ fn a_followed_symlink_does_not_choose_the_name_of_the_copy() {
         cluster.ctl("m1", &["cp", "-L", source, &dir.path().display().to_string()]).ok();
     }
     let exists =
-        ["file", "directory/key", ".profile", "key"].map(|it| dir.path().join(it).exists());
+        ["file", "directory/key", ".profile", "key"].map(|name| dir.path().join(name).exists());
     assert_eq!(exists, [true, true, false, false]);
 }

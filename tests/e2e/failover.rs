@@ -7,24 +7,24 @@ use support::{Cluster, eventually};
 
 /// Names of all configs, according to `node`.
 fn configs(cluster: &Cluster, node: &str) -> BTreeSet<String> {
-    let listed = cluster.ctl(node, &["config", "ls", "--format", "{{.Name}}"]).ok();
-    listed.lines().map(str::to_owned).collect()
+    let output = cluster.ctl(node, &["config", "ls", "--format", "{{.Name}}"]).ok();
+    output.lines().map(str::to_owned).collect()
 }
 
-fn others(cluster: &Cluster, leader: &str) -> Vec<String> {
+fn followers(cluster: &Cluster, leader: &str) -> Vec<String> {
     let names = cluster.lab().nodes().iter().map(|host| host.name.clone());
     names.filter(|name| name != leader && name.starts_with('m')).collect()
 }
 
 #[test]
-fn killing_the_leader_under_writes_loses_nothing_acknowledged() {
+fn leader_failover_preserves_acknowledged_writes() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
-    let rest = others(&cluster, &leader);
+    let rest = followers(&cluster, &leader);
     let create = |index: usize| {
         let name = format!("c{index}");
-        let through = &rest[index % rest.len()];
-        let outcome = cluster.ctl(through, &["config", "create", &name, "/etc/hostname"]);
+        let node = &rest[index % rest.len()];
+        let outcome = cluster.ctl(node, &["config", "create", &name, "/etc/hostname"]);
         (outcome.code == Some(0)).then_some(name).ok_or(outcome.stderr)
     };
     let mut acknowledged = BTreeSet::new();
@@ -40,22 +40,22 @@ fn killing_the_leader_under_writes_loses_nothing_acknowledged() {
             }
         }
     });
-    let began = Instant::now();
+    let start = Instant::now();
     acknowledged.insert(create(30).expect("a write after the election"));
-    assert!(began.elapsed() < Duration::from_secs(5), "the cluster goes on");
+    assert!(start.elapsed() < Duration::from_secs(5), "the cluster goes on");
     for node in &rest {
         assert!(configs(&cluster, node).is_superset(&acknowledged), "{node}");
     }
     cluster.lab().start(&leader).expect("start");
     eventually("the former leader has caught up", || {
-        let listed = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
-        let names: BTreeSet<String> = listed.stdout.lines().map(str::to_owned).collect();
-        if names.is_superset(&acknowledged) { Ok(()) } else { Err(format!("{listed:?}")) }
+        let output = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
+        let names: BTreeSet<String> = output.stdout.lines().map(str::to_owned).collect();
+        if names.is_superset(&acknowledged) { Ok(()) } else { Err(format!("{output:?}")) }
     });
 }
 
 #[test]
-fn killing_all_daemons_and_starting_all_restores_everything_and_restarts_no_container() {
+fn full_restart_restores_state_without_restarting_containers() {
     let cluster = Cluster::with_busybox(3, 1);
     cluster.ctl("m1", &["secret", "create", "s3", "/etc/hostname"]).ok();
     cluster.ctl("m2", &["config", "create", "c3", "/etc/hostname"]).ok();
@@ -63,77 +63,81 @@ fn killing_all_daemons_and_starting_all_restores_everything_and_restarts_no_cont
     let flags = ["--name", "s", "--replicas", "4", "--secret", "s3", "--config", "c3"];
     cluster.create("m1", &[&flags[..], &command[..]].concat());
     cluster.wait_running("m1", "s", 4);
-    let before = (cluster.running("m1", "s"), cluster.containers());
+    let before = (cluster.running("m1", "s"), cluster.container_pids());
     assert_eq!(before.1.len(), 4);
 
     let names: Vec<String> = cluster.lab().nodes().iter().map(|h| h.name.clone()).collect();
     for name in &names {
         cluster.lab().kill(name).expect("kill");
     }
-    assert_eq!(cluster.containers(), before.1, "containers go on without daemons");
+    assert_eq!(cluster.container_pids(), before.1, "containers go on without daemons");
     for name in &names {
         cluster.lab().start(name).expect("start");
     }
     eventually("all nodes are ready", || {
-        let listed = cluster.ctl("m3", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        let ready = listed.stdout.lines().filter(|line| line.ends_with(" Ready")).count();
-        if ready == 4 { Ok(()) } else { Err(format!("{listed:?}")) }
+        let output = cluster.ctl("m3", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
+        let ready = output.stdout.lines().filter(|line| line.ends_with(" Ready")).count();
+        if ready == 4 { Ok(()) } else { Err(format!("{output:?}")) }
     });
     cluster.wait_running("m2", "s", 4);
-    assert_eq!((cluster.running("m2", "s"), cluster.containers()), before);
+    assert_eq!((cluster.running("m2", "s"), cluster.container_pids()), before);
     assert_eq!(cluster.ctl("m3", &["secret", "ls", "--format", "{{.Name}}"]).ok(), "s3");
     assert!(configs(&cluster, "m3").contains("c3"));
     // New tasks still get secrets.
     cluster.ctl("m1", &["service", "scale", "-d", "s=6"]).ok();
     cluster.wait_running("m1", "s", 6);
-    assert!(cluster.containers().is_superset(&before.1));
+    assert!(cluster.container_pids().is_superset(&before.1));
 }
 
 #[test]
-fn tasks_of_a_node_that_is_cut_off_run_elsewhere_and_the_old_copies_end_when_it_is_back() {
+fn partitioned_node_tasks_are_rescheduled_then_stopped() {
     let cluster = Cluster::with_busybox(1, 2);
-    let place = ["--constraint", "node.role==worker", "--replicas", "2", "--name", "s"];
-    cluster.create("m1", &[&place[..], &["busybox", "sleep", "1000"]].concat());
+    let placement = ["--constraint", "node.role==worker", "--replicas", "2", "--name", "s"];
+    cluster.create("m1", &[&placement[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 2);
-    assert_eq!(cluster.hosts_of("m1", "s"), ["w1", "w2"]);
-    let before = cluster.containers();
+    assert_eq!(cluster.task_hosts("m1", "s"), ["w1", "w2"]);
+    let before = cluster.container_pids();
     cluster.lab().cut("w1").expect("cut");
     eventually("both tasks run on w2", || {
-        let hosts = cluster.hosts_of("m1", "s");
+        let hosts = cluster.task_hosts("m1", "s");
         if hosts == ["w2", "w2"] { Ok(()) } else { Err(format!("{hosts:?}")) }
     });
-    assert_eq!(cluster.containers().len(), 3, "the copy on w1 does not know yet");
+    assert_eq!(cluster.container_pids().len(), 3, "the copy on w1 does not know yet");
     cluster.lab().heal("w1").expect("heal");
     eventually("the old copy is gone", || {
-        let left = cluster.containers();
-        if left.len() == 2 { Ok(()) } else { Err(format!("{left:?}")) }
+        let remaining = cluster.container_pids();
+        if remaining.len() == 2 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
-    assert_eq!(cluster.containers().intersection(&before).count(), 1, "w2's own was left alone");
+    assert_eq!(
+        cluster.container_pids().intersection(&before).count(),
+        1,
+        "w2's own was left alone"
+    );
     eventually("w1 is ready", || {
-        let listed = cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        if listed.stdout.contains("w1 Ready") { Ok(()) } else { Err(format!("{listed:?}")) }
+        let output = cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
+        if output.stdout.contains("w1 Ready") { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    assert_eq!(cluster.hosts_of("m1", "s"), ["w2", "w2"], "nothing moves back by itself");
+    assert_eq!(cluster.task_hosts("m1", "s"), ["w2", "w2"], "nothing moves back by itself");
 }
 
 #[test]
-fn the_side_with_most_managers_goes_on_and_the_other_says_why_it_does_not() {
+fn majority_partition_accepts_writes_and_minority_rejects() {
     let cluster = Cluster::with_busybox(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
-    let rest = others(&cluster, &leader);
+    let rest = followers(&cluster, &leader);
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
-    let before = cluster.containers();
+    let before = cluster.container_pids();
     cluster.lab().partition(&[vec![leader.clone()], rest.clone()]).expect("partition");
     cluster.ctl(&rest[0], &["config", "create", "kept", "/etc/hostname"]).ok();
-    let refused = cluster.ctl(&leader, &["config", "create", "lost", "/etc/hostname"]).refused();
-    assert!(refused.contains("the cluster has no leader"), "{refused}");
+    let error = cluster.ctl(&leader, &["config", "create", "lost", "/etc/hostname"]).failure();
+    assert!(error.contains("the cluster has no leader"), "{error}");
 
     cluster.lab().heal_all().expect("heal");
     eventually("the old leader follows", || {
-        let listed = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
-        if listed.stdout.trim() == "kept" { Ok(()) } else { Err(format!("{listed:?}")) }
+        let output = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
+        if output.stdout.trim() == "kept" { Ok(()) } else { Err(format!("{output:?}")) }
     });
     cluster.wait_running(&leader, "s", 3);
-    assert_eq!(cluster.containers(), before, "tasks on both sides went on");
+    assert_eq!(cluster.container_pids(), before, "tasks on both sides went on");
 }

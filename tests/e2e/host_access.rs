@@ -4,29 +4,32 @@ use support::docker::DockerCli;
 use support::{Cluster, get};
 
 #[test]
-fn a_service_has_devices_and_rights_of_its_node_unless_the_cluster_forbids_it() {
+fn privileged_services_work_unless_cluster_forbids_them() {
     let cluster = Cluster::with_busybox(1, 0);
     let flags = "--privileged --device /dev/null:/dev/mine --pid host --tty";
     let create = format!("swarmctl service create -d {flags}");
     cluster.shell("m1", &format!("{create} --name own busybox sleep 100000")).ok();
     cluster.wait_running("m1", "own", 1);
-    let own = cluster.container("own", "m1");
-    assert!(own.run("cat /proc/[0-9]*/cmdline").stdout.contains("swarmd"), "it sees the host's");
-    own.run(
+    let container = cluster.container("own", "m1");
+    assert!(
+        container.run("cat /proc/[0-9]*/cmdline").stdout.contains("swarmd"),
+        "it sees the host's"
+    );
+    container.run(
         "test -c /dev/mine && test -t 0 < /proc/1/fd/0; grep -q 'CapEff.*ffff' /proc/self/status",
     )
     .ok();
     cluster.shell("m1", "swarmctl update --allow-privileged=false").ok();
-    let refused = cluster.shell("m1", &format!("{create} --name other busybox true"));
-    assert!(refused.stderr.contains("this cluster allows it to no service"), "{refused:#?}");
-    refused.refused();
+    let outcome = cluster.shell("m1", &format!("{create} --name other busybox true"));
+    assert!(outcome.stderr.contains("this cluster allows it to no service"), "{outcome:#?}");
+    outcome.failure();
     let update = "swarmctl service update --privileged=false --device none --pid private own";
     cluster.shell("m1", update).ok();
     cluster.container("own", "m1").run("! test -e /dev/mine").ok();
 }
 
 /// A description of devices, as the tools of a GPU's vendor write it.
-const DEVICES: &str = r#"
+const CDI_SPEC: &str = r#"
 cdiVersion: 0.6.0
 kind: vendor.com/card
 containerEdits:
@@ -44,23 +47,24 @@ devices:
 "#;
 
 #[test]
-fn a_device_that_its_vendor_describes_comes_with_all_that_it_needs() {
+fn cdi_device_applies_all_container_edits() {
     let cluster = Cluster::with_busybox(1, 0);
     let Some(docker) = DockerCli::on(&cluster, "m1") else { return };
     let gpus = "docker run --rm --gpus all busybox env";
     let none = "could not select device driver \"\" with capabilities: [[gpu]]";
     assert!(docker.shell(gpus).stderr.contains(none));
-    let describe = |name: &str, text: &str| {
+    let write_spec = |name: &str, text: &str| {
         let write = format!("mkdir -p /run/cdi && cat > /run/cdi/{name} <<'END'\n{text}\nEND");
         cluster.on_host("m1", &write).ok();
     };
-    describe("card.yaml", DEVICES);
-    let look = "echo $CARD; echo x > /dev/card/one && ls /usr/lib/card && id -G; \
+    write_spec("card.yaml", CDI_SPEC);
+    let script = "echo $CARD; echo x > /dev/card/one && ls /usr/lib/card && id -G; \
                 touch /usr/lib/card/x 2>/dev/null || echo read-only";
-    let run = format!("docker run --rm --device vendor.com/card=one busybox sh -c '{look}'");
-    let seen = docker.shell(&run).ok();
-    let is_whole = seen.starts_with("some\ncard.yaml\nseen\n") && seen.ends_with("\nread-only");
-    assert!(is_whole && seen.contains(" 4321\n"), "{seen}");
+    let run = format!("docker run --rm --device vendor.com/card=one busybox sh -c '{script}'");
+    let output = docker.shell(&run).ok();
+    let is_complete =
+        output.starts_with("some\ncard.yaml\nseen\n") && output.ends_with("\nread-only");
+    assert!(is_complete && output.contains(" 4321\n"), "{output}");
     let state = cluster.on_host("m1", "cat /run/cdi/seen").ok();
     assert!(state.contains("\"bundle\":"), "{state}");
     let unknown = docker.shell("docker run --rm --device vendor.com/card=two busybox true");
@@ -69,7 +73,7 @@ fn a_device_that_its_vendor_describes_comes_with_all_that_it_needs() {
 
     let gpu = r#"{"cdiVersion": "1.0.0", "kind": "nvidia.com/gpu", "devices":
         [{"name": "all", "containerEdits": {"env": ["GPUS=all"]}}]}"#;
-    describe("nvidia.json", gpu);
+    write_spec("nvidia.json", gpu);
     assert!(docker.shell(gpus).ok().contains("GPUS=all"));
 
     let create = "swarmctl service create -d --name own --device vendor.com/card=one";
@@ -79,8 +83,8 @@ fn a_device_that_its_vendor_describes_comes_with_all_that_it_needs() {
 }
 
 #[test]
-fn what_is_mounted_in_a_shared_folder_is_seen_on_both_sides() {
-    let cluster = Cluster::apart(1);
+fn shared_mounts_propagate_between_host_and_container() {
+    let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
     let Some(docker) = DockerCli::on(&cluster, "m1") else { return };
     let host = |line: &str| cluster.on_host("m1", line).ok();
@@ -88,10 +92,10 @@ fn what_is_mounted_in_a_shared_folder_is_seen_on_both_sides() {
     let run = |options: &str, line: &str| {
         docker.shell(&format!("docker run --rm -v /run/both:/both:{options} busybox {line}"))
     };
-    for (mode, wanted) in [("rshared", "a shared mount"), ("rslave", "a shared or slave mount")] {
-        let said = run(mode, "true").stderr;
-        let why = format!("path /run/both is mounted on /run/both but it is not {wanted}");
-        assert!(said.contains(&why), "{said}");
+    for (mode, required) in [("rshared", "a shared mount"), ("rslave", "a shared or slave mount")] {
+        let stderr = run(mode, "true").stderr;
+        let expected = format!("path /run/both is mounted on /run/both but it is not {required}");
+        assert!(stderr.contains(&expected), "{stderr}");
     }
     host("mount --make-shared /run/both");
     let mount = "sh -c 'mkdir /both/in && mount -t tmpfs t /both/in && echo inner > /both/in/file'";
@@ -108,16 +112,16 @@ fn what_is_mounted_in_a_shared_folder_is_seen_on_both_sides() {
         "mkdir /run/both/out && mount -t tmpfs t /run/both/out && echo outer > /run/both/out/file",
     );
     for mode in ["rshared", "rslave"] {
-        let seen = docker.shell(&format!("docker exec {mode} cat /both/out/file")).ok();
-        assert_eq!(seen, "outer", "{mode}");
+        let output = docker.shell(&format!("docker exec {mode} cat /both/out/file")).ok();
+        assert_eq!(output, "outer", "{mode}");
     }
     docker.shell("docker rm -f rshared rslave").ok();
     host("umount /run/both/in /run/both/out /run/both");
 }
 
 #[test]
-fn other_machines_reach_published_ports_of_a_container_and_nothing_else() {
-    let cluster = Cluster::apart(2);
+fn remote_hosts_reach_only_published_ports() {
+    let cluster = Cluster::unjoined(2);
     cluster.load_busybox("m1");
     let Some(docker) = DockerCli::on(&cluster, "m1") else { return };
     let serve =

@@ -14,30 +14,30 @@ mod leaks;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The root certificate that the managers send to nodes.
-fn shown(cluster: &Cluster, node: &str) -> Root {
+fn cluster_root(cluster: &Cluster, node: &str) -> Root {
     Root::from_pem(&cluster.ctl(node, &["ca"]).ok(), None).expect("a certificate")
 }
 
 fn statuses(cluster: &Cluster, node: &str) -> Vec<String> {
-    let listed = cluster.ctl(node, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-    listed.stdout.lines().map(str::to_owned).collect()
+    let output = cluster.ctl(node, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
+    output.stdout.lines().map(str::to_owned).collect()
 }
 
-fn wait_status(cluster: &Cluster, node: &str, wanted: &str) {
-    eventually(&format!("{node}: {wanted}"), || {
-        let seen = statuses(cluster, node);
-        if seen.iter().any(|s| s == wanted) { Ok(()) } else { Err(format!("{seen:?}")) }
+fn wait_status(cluster: &Cluster, node: &str, expected: &str) {
+    eventually(&format!("{node}: {expected}"), || {
+        let actual = statuses(cluster, node);
+        if actual.iter().any(|s| s == expected) { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
 /// The root certificate in a node's files.
 fn identity(cluster: &Cluster, node: &str) -> Identity {
-    let folder = cluster.state_dir(node).join("cluster/certificates");
-    Identity::load(&folder).expect("readable").expect("there is one")
+    let dir = cluster.state_dir(node).join("cluster/certificates");
+    Identity::load(&dir).expect("readable").expect("there is one")
 }
 
 /// Files with a root certificate of the test and its key.
-fn files(root: &Root) -> (tempfile::TempDir, String, String) {
+fn write_root_files(root: &Root) -> (tempfile::TempDir, String, String) {
     let dir = tempfile::tempdir().expect("a folder");
     let write = |name: &str, text: &str| {
         let path = dir.path().join(name);
@@ -50,13 +50,13 @@ fn files(root: &Root) -> (tempfile::TempDir, String, String) {
 }
 
 /// A running command whose output is read. It is killed when the test fails.
-struct Watched {
+struct RunningCommand {
     child: Child,
     lines: Receiver<String>,
-    said: Vec<String>,
+    output: Vec<String>,
 }
 
-impl Watched {
+impl RunningCommand {
     fn start(cluster: &Cluster, node: &str, args: &[&str]) -> Self {
         let mut command = cluster.ctl_command(node, args);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
@@ -65,18 +65,18 @@ impl Watched {
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
         });
-        Self { child, lines, said: Vec::new() }
+        Self { child, lines, output: Vec::new() }
     }
 
-    fn wait_said(&mut self, text: &str) {
+    fn wait_output(&mut self, text: &str) {
         eventually(&format!("{text:?} is said"), || {
-            self.said.extend(self.lines.try_iter());
-            let found = self.said.iter().any(|line| line.contains(text));
-            if found { Ok(()) } else { Err(self.said.join("\n")) }
+            self.output.extend(self.lines.try_iter());
+            let matched = self.output.iter().any(|line| line.contains(text));
+            if matched { Ok(()) } else { Err(self.output.join("\n")) }
         });
     }
 
-    fn wait_done(&mut self) {
+    fn wait_success(&mut self) {
         eventually("it ends well", || match self.child.try_wait() {
             Ok(Some(status)) if status.success() => Ok(()),
             other => Err(format!("{other:?}")),
@@ -84,7 +84,7 @@ impl Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -92,8 +92,8 @@ impl Drop for Watched {
 }
 
 #[test]
-fn the_root_is_replaced_while_everything_runs_and_the_tokens_change_with_it() {
-    let cluster = Cluster::apart(5);
+fn root_rotation_keeps_tasks_and_changes_tokens() {
+    let cluster = Cluster::unjoined(5);
     cluster.ctl("m1", &["init"]).ok();
     let token = |role: &str| cluster.ctl("m1", &["join-token", "-q", role]).ok();
     let join = |host: &str, token: &str| {
@@ -107,49 +107,49 @@ fn the_root_is_replaced_while_everything_runs_and_the_tokens_change_with_it() {
     }
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 4);
-    let containers = cluster.containers();
-    let (old, old_token) = (shown(&cluster, "m1"), token("worker"));
+    let containers = cluster.container_pids();
+    let (old, old_token) = (cluster_root(&cluster, "m1"), token("worker"));
 
-    let said = cluster.ctl("m2", &["ca", "--rotate"]).ok();
-    let new = shown(&cluster, "m3");
+    let output = cluster.ctl("m2", &["ca", "--rotate"]).ok();
+    let new = cluster_root(&cluster, "m3");
     assert_ne!(new.digest(), old.digest());
     for line in [
         format!("desired root digest: {}", new.digest()).as_str(),
         "  rotated TLS certificates:  4/4 nodes",
         "  rotated CA certificates:   4/4 nodes",
     ] {
-        assert!(said.contains(line), "{line}: {said}");
+        assert!(output.contains(line), "{line}: {output}");
     }
-    assert!(said.ends_with(new.certificate_pem().trim_end()), "{said}");
+    assert!(output.ends_with(new.certificate_pem().trim_end()), "{output}");
     for host in ["m1", "m2", "m3", "m4"] {
         let identity = identity(&cluster, host);
         assert_eq!(identity.issuer(), new.digest(), "{host}");
         assert_eq!(identity.tls_info().trust_roots, [new.digest()], "{host}");
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }
-    assert_eq!(cluster.containers(), containers, "no container was touched");
+    assert_eq!(cluster.container_pids(), containers, "no container was touched");
 
-    let refused = join("m5", &old_token).refused();
-    assert!(refused.contains("does not match the join token"), "{refused}");
+    let error = join("m5", &old_token).failure();
+    assert!(error.contains("does not match the join token"), "{error}");
     join("m5", &token("worker")).ok();
     wait_status(&cluster, "m1", "m5 Ready");
     cluster.wait_running("m1", "s", 5);
-    assert!(cluster.containers().is_superset(&containers));
+    assert!(cluster.container_pids().is_superset(&containers));
 }
 
 #[test]
-fn a_rotation_names_the_node_that_it_waits_for_and_goes_on_when_that_is_back_or_gone() {
+fn rotation_waits_until_down_node_returns_or_is_removed() {
     let cluster = Cluster::new(1, 2);
-    let old = shown(&cluster, "m1");
+    let old = cluster_root(&cluster, "m1");
     cluster.lab().kill("w1").expect("kill");
     wait_status(&cluster, "m1", "w1 Down");
-    let mut rotation = Watched::start(&cluster, "m1", &["ca", "--rotate"]);
-    rotation.wait_said("rotated TLS certificates:  2/3 nodes");
-    rotation.wait_said("waiting for: w1 (down)");
-    assert_eq!(shown(&cluster, "m1").digest(), old.digest(), "until then the root stays");
+    let mut rotation = RunningCommand::start(&cluster, "m1", &["ca", "--rotate"]);
+    rotation.wait_output("rotated TLS certificates:  2/3 nodes");
+    rotation.wait_output("waiting for: w1 (down)");
+    assert_eq!(cluster_root(&cluster, "m1").digest(), old.digest(), "until then the root stays");
     cluster.lab().start("w1").expect("start");
-    rotation.wait_done();
-    let second = shown(&cluster, "m1");
+    rotation.wait_success();
+    let second = cluster_root(&cluster, "m1");
     assert_ne!(second.digest(), old.digest());
 
     cluster.lab().kill("w2").expect("kill");
@@ -157,37 +157,37 @@ fn a_rotation_names_the_node_that_it_waits_for_and_goes_on_when_that_is_back_or_
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
     // Another rotation begins before this one has ended, and then one to a root of the test. The last one counts.
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "-d"]).ok(), "");
-    let own = Root::generate("mine", SystemTime::now()).expect("a root");
-    let (_dir, certificate, key) = files(&own);
-    let to_own = ["ca", "--rotate", "--ca-cert", &certificate, "--ca-key", &key];
-    assert_eq!(cluster.ctl("m1", &[&to_own[..], &["-d"]].concat()).ok(), "");
-    assert_eq!(shown(&cluster, "m1").digest(), second.digest());
+    let custom = Root::generate("mine", SystemTime::now()).expect("a root");
+    let (_dir, certificate, key) = write_root_files(&custom);
+    let rotate_to_custom = ["ca", "--rotate", "--ca-cert", &certificate, "--ca-key", &key];
+    assert_eq!(cluster.ctl("m1", &[&rotate_to_custom[..], &["-d"]].concat()).ok(), "");
+    assert_eq!(cluster_root(&cluster, "m1").digest(), second.digest());
     cluster.ctl("m1", &["node", "rm", "w2"]).ok();
     eventually("the last rotation is finished", || {
-        let digest = shown(&cluster, "m1").digest();
-        if digest == own.digest() { Ok(()) } else { Err(digest) }
+        let digest = cluster_root(&cluster, "m1").digest();
+        if digest == custom.digest() { Ok(()) } else { Err(digest) }
     });
-    let refused = cluster.ctl("m1", &to_own).refused();
-    assert!(refused.contains("rotating to it would change nothing"), "{refused}");
+    let error = cluster.ctl("m1", &rotate_to_custom).failure();
+    assert!(error.contains("rotating to it would change nothing"), "{error}");
     cluster.lab().start("w2").expect("start");
     // The node does not trust the present managers, and they do not trust it.
     eventually("w2 says that nobody knows it", || {
         let info = cluster.ctl("w2", &["info"]);
-        let said = info.stdout.contains("no manager has answered yet");
-        if said { Ok(()) } else { Err(format!("{info:?}")) }
+        let reported = info.stdout.contains("no manager has answered yet");
+        if reported { Ok(()) } else { Err(format!("{info:?}")) }
     });
     assert!(!statuses(&cluster, "m1").iter().any(|s| s.starts_with("w2")));
 }
 
 #[test]
-fn nodes_whose_certificates_have_expired_come_back_by_their_keys() {
+fn nodes_renew_expired_certificates_with_their_keys() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 2);
-    let containers = cluster.containers();
+    let containers = cluster.container_pids();
     // With a root of its own, the test can choose when a certificate was issued.
-    let own = Root::generate("mine", SystemTime::now() - DAY * 200).expect("a root");
-    let (_dir, certificate, key) = files(&own);
+    let custom = Root::generate("mine", SystemTime::now() - DAY * 200).expect("a root");
+    let (_dir, certificate, key) = write_root_files(&custom);
     let rotate = ["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &rotate).ok(), "");
     for (host, role) in [("w1", NodeRole::Worker), ("m1", NodeRole::Manager)] {
@@ -195,20 +195,20 @@ fn nodes_whose_certificates_have_expired_come_back_by_their_keys() {
         let valid = identity(&cluster, host);
         let (key, csr) = new_csr().expect("a key");
         // The certificate must be newer than the last one of the node.
-        let then = SystemTime::now();
+        let issued_at = SystemTime::now();
         let lifetime = Duration::from_secs(1);
-        let pem = own.issue(&csr, &valid.node_id, role, &valid.cluster_id, lifetime, then);
+        let pem = custom.issue(&csr, &valid.node_id, role, &valid.cluster_id, lifetime, issued_at);
         let expired = Identity::new(pem.expect("issued"), key, valid.root_pem.clone());
         let expired = expired.expect("an identity");
         eventually("the certificate has expired", || {
-            let over = expired.is_expired(SystemTime::now());
-            if over { Ok(()) } else { Err("it is still valid".into()) }
+            let is_expired = expired.is_expired(SystemTime::now());
+            if is_expired { Ok(()) } else { Err("it is still valid".into()) }
         });
-        let folder = cluster.state_dir(host).join("cluster/certificates");
-        expired.save(&folder).expect("saved");
+        let dir = cluster.state_dir(host).join("cluster/certificates");
+        expired.save(&dir).expect("saved");
         // The file was written when the certificate was issued.
-        let file = std::fs::File::open(folder.join("swarm-node.pem")).expect("there");
-        file.set_modified(then).expect("set");
+        let file = std::fs::File::open(dir.join("swarm-node.pem")).expect("there");
+        file.set_modified(issued_at).expect("set");
         cluster.lab().start(host).expect("start");
         eventually(&format!("{host} has a valid certificate"), || {
             let now = identity(&cluster, host);
@@ -217,19 +217,19 @@ fn nodes_whose_certificates_have_expired_come_back_by_their_keys() {
         });
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }
-    assert_eq!(cluster.containers(), containers, "no container was touched");
+    assert_eq!(cluster.container_pids(), containers, "no container was touched");
 }
 
 #[test]
-fn a_ca_that_cannot_be_used_is_refused_in_one_line() {
+fn rejects_invalid_ca_with_one_line_error() {
     let cluster = Cluster::new(1, 0);
-    let (own, other) =
+    let (custom, other) =
         [(); 2].map(|()| Root::generate("mine", SystemTime::now()).expect("a root")).into();
-    let (_own, certificate, key) = files(&own);
-    let (_other, _, foreign) = files(&other);
+    let (_own, certificate, key) = write_root_files(&custom);
+    let (_other, _, foreign) = write_root_files(&other);
     let old = Root::generate("mine", SystemTime::now() - DAY * 365 * 21).expect("a root");
-    let (_old, expired, expired_key) = files(&old);
-    for (args, words) in [
+    let (_old, expired, expired_key) = write_root_files(&old);
+    for (args, expected) in [
         (vec!["--ca-cert", &certificate], "requires that a --ca-key flag be provided as well"),
         (vec!["--ca-key", &key], "requires that a --ca-cert flag be provided as well"),
         (
@@ -243,17 +243,17 @@ fn a_ca_that_cannot_be_used_is_refused_in_one_line() {
         (vec!["--external-ca", "protocol=cfssl,url=x"], "--external-ca is not supported yet"),
         (vec!["--cert-expiry", "59m"], "minimum certificate expiry time is: 1h0m0s"),
     ] {
-        let refused = cluster.ctl("m1", &[&["ca", "--rotate"], &args[..]].concat()).refused();
-        assert!(refused.contains(words), "{args:?}: {refused}");
-        assert!(!refused.contains("PRIVATE"), "{refused}");
+        let error = cluster.ctl("m1", &[&["ca", "--rotate"], &args[..]].concat()).failure();
+        assert!(error.contains(expected), "{args:?}: {error}");
+        assert!(!error.contains("PRIVATE"), "{error}");
     }
-    let refused = cluster.ctl("m1", &["ca", "--quiet"]).refused();
-    assert!(refused.contains("`--quiet` flag requires the `--rotate` flag"), "{refused}");
-    let before = shown(&cluster, "m1").digest();
-    assert_eq!(shown(&cluster, "m1").digest(), before, "nothing has begun");
-    for (expiry, words) in [("59m", "1h0m0s"), ("90000h", "maximum: 87600h0m0s")] {
-        let refused = cluster.ctl("m1", &["update", "--cert-expiry", expiry]).refused();
-        assert!(refused.contains(words), "{refused}");
+    let error = cluster.ctl("m1", &["ca", "--quiet"]).failure();
+    assert!(error.contains("`--quiet` flag requires the `--rotate` flag"), "{error}");
+    let before = cluster_root(&cluster, "m1").digest();
+    assert_eq!(cluster_root(&cluster, "m1").digest(), before, "nothing has begun");
+    for (expiry, expected) in [("59m", "1h0m0s"), ("90000h", "maximum: 87600h0m0s")] {
+        let error = cluster.ctl("m1", &["update", "--cert-expiry", expiry]).failure();
+        assert!(error.contains(expected), "{error}");
     }
     cluster.ctl("m1", &["update", "--cert-expiry", "1h"]).ok();
 }

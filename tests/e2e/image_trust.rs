@@ -26,15 +26,15 @@ fn build(cluster: &Cluster, name: &str) -> String {
     ctl(cluster, "m1", &format!("image inspect --format {{{{.Id}}}} {name}")).ok()
 }
 
-fn image_of(cluster: &Cluster, service: &str) -> String {
+fn service_image(cluster: &Cluster, service: &str) -> String {
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
     cluster.ctl("m1", &["service", "inspect", "--format", format, service]).ok()
 }
 
 /// Returns the digest that an admin's service with this image is pinned to.
-fn digest_of(cluster: &Cluster, image: &str) -> String {
+fn pinned_digest(cluster: &Cluster, image: &str) -> String {
     cluster.create("m1", &["--name", "probe", "--replicas", "0", image]);
-    let pinned = image_of(cluster, "probe");
+    let pinned = service_image(cluster, "probe");
     ctl(cluster, "m1", "service rm probe").ok();
     pinned.split_once('@').expect(&pinned).1.to_owned()
 }
@@ -46,7 +46,7 @@ fn start_task(cluster: &Cluster, node: &str, flags: &str) -> (String, String) {
     cluster.create("m1", &line.split(' ').collect::<Vec<_>>());
     cluster.wait_running("m1", &name, 1);
     let tasks = format!("service ps -q --no-trunc --filter desired-state=running {name}");
-    (image_of(cluster, &name), ctl(cluster, "m1", &tasks).ok())
+    (service_image(cluster, &name), ctl(cluster, "m1", &tasks).ok())
 }
 
 /// An attacker who holds a worker's certificate.
@@ -70,7 +70,7 @@ impl<'a> Worker<'a> {
         PeerClient::new(self.credentials.peer_channel(&address, &id).unwrap())
     }
 
-    fn finds(&self, node: &str, reference: &str, task_id: &str) -> bool {
+    fn can_find(&self, node: &str, reference: &str, task_id: &str) -> bool {
         let request = FindImageRequest { reference: reference.into(), task_id: task_id.into() };
         let response = self.runtime.block_on(self.peer(node).find_image(request));
         response.is_ok_and(|response| response.get_ref().found)
@@ -84,7 +84,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Opens a session as the worker, and returns whether it receives a login for the cluster registry.
-    fn receives_registry_login(&self) -> bool {
+    fn receives_registry_credentials(&self) -> bool {
         self.runtime.block_on(async {
             let address = format!("{}:2377", self.cluster.address("m1"));
             let mut client = DispatcherClient::new(self.credentials.channel(&address).unwrap());
@@ -117,7 +117,7 @@ impl Operator {
         let mut command = Command::new(binary("swarmctl"));
         command.env("SWARM_CERT_PATH", self.home.path().join("certificates"));
         command.env("SWARM_CONFIG", self.home.path());
-        Outcome::of(command.args(["--host", &self.host]).args(line.split(' ')))
+        Outcome::run(command.args(["--host", &self.host]).args(line.split(' ')))
     }
 
     /// Creates the service `shop_NAME`, whose task on `node` prints the file `/name`.
@@ -130,18 +130,18 @@ impl Operator {
 }
 
 #[test]
-fn reference_with_a_digest_creates_no_tag_by_peer_fetch_or_pull() {
+fn digest_reference_creates_no_tag() {
     let cluster = Cluster::new(1, 1);
     let registry = Registry::start(&cluster, "m1").expect("docker-registry is installed");
     let original = registry.push(&busybox(), "app", "1");
-    let digest = digest_of(&cluster, &original);
+    let digest = pinned_digest(&cluster, &original);
     // m1 pulls it from the registry on its loopback address, and w1 fetches it from m1.
     let forged = original.replace("app:1", "app:v9");
     start_task(&cluster, "m1", &format!("{forged}@{digest}"));
     start_task(&cluster, "w1", &format!("node-exporter:v9@{digest}"));
     for node in ["m1", "w1"] {
         for tag in [forged.as_str(), "node-exporter:v9"] {
-            ctl(&cluster, node, &format!("image inspect {tag}")).refused();
+            ctl(&cluster, node, &format!("image inspect {tag}")).failure();
         }
     }
 
@@ -153,18 +153,18 @@ fn reference_with_a_digest_creates_no_tag_by_peer_fetch_or_pull() {
 }
 
 #[test]
-fn managers_and_workers_serve_a_node_only_the_images_of_its_tasks() {
+fn peers_serve_only_images_of_assigned_tasks() {
     let cluster = Cluster::with_busybox(1, 2);
     let (private_id, own_id) = (build(&cluster, "bank/private:1"), build(&cluster, "shop/web:1"));
     let own = start_task(&cluster, "w1", "shop/web:1");
     let foreign = start_task(&cluster, "w2", "bank/private:1");
     let worker = Worker::new(&cluster, "w1");
-    assert!(worker.finds("m1", &own.0, &own.1));
+    assert!(worker.can_find("m1", &own.0, &own.1));
     assert_eq!(worker.fetch("m1", &own_id, &own), Code::Ok);
     for node in ["m1", "w2"] {
         for reference in ["bank/private:1", &foreign.0, &private_id] {
             for task in ["", &own.1, &foreign.1] {
-                assert!(!worker.finds(node, reference, task), "{node} {reference} {task}");
+                assert!(!worker.can_find(node, reference, task), "{node} {reference} {task}");
             }
         }
         let mixed = (foreign.0.clone(), own.1.clone());
@@ -185,7 +185,7 @@ fn managers_and_workers_serve_a_node_only_the_images_of_its_tasks() {
 }
 
 #[test]
-fn worker_only_pulls_its_own_images_from_the_cluster_registry_until_removed() {
+fn worker_pulls_only_assigned_images_from_cluster_registry() {
     let cluster = Cluster::with_busybox(1, 1);
     ctl(&cluster, "m1", "registry create").ok();
     let (own, private) = ("localhost:5000/shop/web:1", "localhost:5000/shop/web:private");
@@ -198,9 +198,9 @@ fn worker_only_pulls_its_own_images_from_the_cluster_registry_until_removed() {
     });
     let task = start_task(&cluster, "w1", &format!("--no-resolve-image {own}"));
 
-    let error = ctl(&cluster, "w1", &format!("push {own}")).refused();
+    let error = ctl(&cluster, "w1", &format!("push {own}")).failure();
     assert!(error.contains("workers cannot push to the cluster registry"), "{error}");
-    let error = ctl(&cluster, "w1", &format!("pull {private}")).refused();
+    let error = ctl(&cluster, "w1", &format!("pull {private}")).failure();
     assert!(error.contains("only managers have credentials"), "{error}");
     for method in ["POST /v2/shop/web/blobs/uploads/", "DELETE /v2/shop/web/manifests/1"] {
         let (method, path) = method.split_once(' ').unwrap();
@@ -215,7 +215,7 @@ fn worker_only_pulls_its_own_images_from_the_cluster_registry_until_removed() {
     let worker = Worker::new(&cluster, "w1");
     assert_eq!(worker.fetch("m1", &own_id, &task), Code::Ok);
     assert_eq!(worker.fetch("m1", &private_id, &task), Code::PermissionDenied);
-    assert!(!worker.receives_registry_login());
+    assert!(!worker.receives_registry_credentials());
     ctl(&cluster, "m1", "node rm --force w1").ok();
     assert_ne!(worker.fetch("m1", &own_id, &task), Code::Ok);
 }
@@ -230,11 +230,11 @@ fn operator_runs_only_images_of_allowed_repositories() {
     let public = registry.push(&busybox(), "public", "1");
     let operator = Operator::new(&cluster, "ci", "--stack shop");
 
-    let digest = digest_of(&cluster, "bank/private:1");
+    let digest = pinned_digest(&cluster, "bank/private:1");
     let disguised = [format!("shop/web:1@{digest}"), format!("{public}@{digest}")];
     let attacks = ["bank/private:1", &disguised[0], &disguised[1], &private_id];
     for (index, image) in attacks.into_iter().enumerate() {
-        let error = operator.create("resolved", "m1", image).refused();
+        let error = operator.create("resolved", "m1", image).failure();
         assert!(error.contains("operators are not allowed to use"), "{error}");
         // m1 has the image in its cache, and w1 would fetch it from there.
         for node in ["m1", "w1"] {
@@ -248,7 +248,7 @@ fn operator_runs_only_images_of_allowed_repositories() {
     granted.create("granted", "w1", "--no-resolve-image base/java:1").ok();
     cluster.wait_logged("m1", "shop_own", "shop/web:1");
     cluster.wait_logged("m1", "shop_granted", "base/java:1");
-    ctl(&cluster, "w1", "image inspect base/java:1").refused();
+    ctl(&cluster, "w1", "image inspect base/java:1").failure();
     operator.create("public", "m1", &public).ok();
     cluster.wait_logged("m1", "shop_public", "No such file");
     for index in 0..attacks.len() {

@@ -6,25 +6,25 @@ use std::process::Command;
 use support::{Cluster, Outcome, REGISTRY, Registry, busybox};
 
 fn shell(line: &str) -> String {
-    Outcome::of(Command::new("sh").args(["-euc", line])).ok()
+    Outcome::run(Command::new("sh").args(["-euc", line])).ok()
 }
 
 /// `repository:tag` of all images on a node.
 fn images(cluster: &Cluster, node: &str) -> Vec<String> {
-    let listed = cluster.ctl(node, &["image", "ls", "--format", "{{.Repository}}:{{.Tag}}"]).ok();
-    let mut names: Vec<String> = listed.lines().map(str::to_owned).collect();
+    let output = cluster.ctl(node, &["image", "ls", "--format", "{{.Repository}}:{{.Tag}}"]).ok();
+    let mut names: Vec<String> = output.lines().map(str::to_owned).collect();
     names.sort();
     names
 }
 
 /// The only layer of the busybox image.
-fn layer(into: &Path) -> PathBuf {
-    let (into, archive) = (into.display(), busybox());
+fn layer(dir: &Path) -> PathBuf {
+    let (dir, archive) = (dir.display(), busybox());
     let archive = archive.display();
     let name = shell(&format!(
-        "cd {into}; tar -xf {archive}; ls | grep '^[0-9a-f]*[.]tar$'; chmod -R u+rwX ."
+        "cd {dir}; tar -xf {archive}; ls | grep '^[0-9a-f]*[.]tar$'; chmod -R u+rwX ."
     ));
-    PathBuf::from(format!("{into}/{name}"))
+    PathBuf::from(format!("{dir}/{name}"))
 }
 
 /// The busybox image as an OCI layout in a tar file.
@@ -72,8 +72,8 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
 
     for image in ["busybox", "laid:out"] {
         let name = &image[..4];
-        let once = ["--name", name, "--restart-condition", "none", image, "echo", "hello"];
-        cluster.create("m1", &once);
+        let args = ["--name", name, "--restart-condition", "none", image, "echo", "hello"];
+        cluster.create("m1", &args);
         cluster.wait_logged("m1", name, "| hello");
     }
     cluster.create("m1", &["--name", "wood", "--restart-condition", "none", "wood:2"]);
@@ -81,8 +81,8 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
 
     cluster.ctl("m1", &["image", "rm", "tree:1"]).ok();
     assert_eq!(images(&cluster, "m1"), ["busybox:latest", "laid:out", "wood:2"]);
-    let refused = cluster.ctl("m1", &["image", "rm", "tree:1"]).refused();
-    assert!(refused.contains("tree:1"), "{refused}");
+    let error = cluster.ctl("m1", &["image", "rm", "tree:1"]).failure();
+    assert!(error.contains("tree:1"), "{error}");
     cluster.ctl("m1", &["service", "rm", "wood"]).ok();
     support::eventually("an image that nothing uses any more is removed", || {
         let removed = cluster.ctl("m1", &["image", "rm", "wood:2"]);
@@ -92,24 +92,24 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
     let junk = dir.path().join("layout.tar").with_file_name("junk");
     std::fs::write(&junk, "not an archive").expect("writable");
     let junk = junk.display().to_string();
-    let refused = cluster.ctl("m1", &["image", "load", "-i", &junk]).refused();
-    assert!(refused.contains("archive"), "{refused}");
+    let error = cluster.ctl("m1", &["image", "load", "-i", &junk]).failure();
+    assert!(error.contains("archive"), "{error}");
     assert_eq!(images(&cluster, "m1"), ["busybox:latest", "laid:out"]);
 }
 
 #[test]
-fn nodes_pull_from_a_registry_and_from_each_other_once_it_is_gone() {
+fn pulls_fall_back_to_peers_without_registry() {
     let cluster = Cluster::new(1, 2);
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
     let image = registry.push(&busybox(), "tools/busybox", "1");
     let pulled = cluster.ctl("m1", &["image", "pull", &image]).ok();
     assert!(pulled.contains(&image), "{pulled}");
     let missing = format!("{REGISTRY}/tools/busybox:none");
-    let refused = cluster.ctl("m1", &["image", "pull", &missing]).refused();
-    assert!(refused.contains(&missing) && refused.contains("not found"), "{refused}");
+    let error = cluster.ctl("m1", &["image", "pull", &missing]).failure();
+    assert!(error.contains(&missing) && error.contains("not found"), "{error}");
 
-    let place = ["--constraint", "node.hostname==m1", "--restart-condition", "none"];
-    cluster.create("m1", &[&place[..], &["--name", "lost", &missing, "true"]].concat());
+    let placement = ["--constraint", "node.hostname==m1", "--restart-condition", "none"];
+    cluster.create("m1", &[&placement[..], &["--name", "lost", &missing, "true"]].concat());
     let rejected = cluster.wait_error("m1", "lost", "not found");
     assert!(rejected.error.contains(&missing), "{rejected:?}");
     assert_eq!(rejected.state, "Rejected");
@@ -122,7 +122,7 @@ fn nodes_pull_from_a_registry_and_from_each_other_once_it_is_gone() {
 }
 
 #[test]
-fn an_image_that_only_one_node_has_is_fetched_by_digest_and_runs_everywhere() {
+fn image_on_one_node_is_distributed_by_digest() {
     let cluster = Cluster::new(2, 1);
     cluster.load_busybox("m2");
     assert_eq!(images(&cluster, "w1"), Vec::<String>::new());
@@ -141,15 +141,15 @@ fn an_image_that_only_one_node_has_is_fetched_by_digest_and_runs_everywhere() {
 }
 
 #[test]
-fn images_that_nothing_uses_and_that_can_be_fetched_again_go_when_the_disk_fills_up() {
+fn image_gc_removes_only_unused_pullable_images() {
     // Each disk is fuller than that.
     let cluster = Cluster::with_flags(1, 0, "--image-gc 1:0");
     let Some(_registry) = Registry::start(&cluster, "m1") else { return };
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().display().to_string();
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().display().to_string();
     let build = |name: &str| {
-        std::fs::write(folder.path().join("Dockerfile"), "FROM busybox\nCOPY . /\n").unwrap();
-        std::fs::write(folder.path().join("name"), name).unwrap();
+        std::fs::write(dir.path().join("Dockerfile"), "FROM busybox\nCOPY . /\n").unwrap();
+        std::fs::write(dir.path().join("name"), name).unwrap();
         cluster.ctl("m1", &["build", "-t", name, &path]).ok();
     };
     let names = ["unused", "used"].map(|name| format!("{REGISTRY}/{name}:1"));
@@ -163,8 +163,8 @@ fn images_that_nothing_uses_and_that_can_be_fetched_again_go_when_the_disk_fills
     let blobs = cluster.state_dir("m1").join("images/blobs/sha256").display().to_string();
     shell(&format!("touch -d '2 hours ago' {blobs}/*"));
     support::eventually("the image that nothing uses is gone", || {
-        let left = images(&cluster, "m1");
-        if left.contains(&names[0]) { Err(format!("{left:?}")) } else { Ok(()) }
+        let remaining = images(&cluster, "m1");
+        if remaining.contains(&names[0]) { Err(format!("{remaining:?}")) } else { Ok(()) }
     });
     assert_eq!(images(&cluster, "m1"), [names[1].as_str(), "busybox:latest", "only-here:1"]);
 }

@@ -9,7 +9,12 @@ use std::time::Duration;
 use support::{Cluster, eventually, get};
 
 /// The page at `address:port`, requested on a node itself.
-fn local(cluster: &Cluster, node: &str, address: &str, port: u16) -> Result<String, String> {
+fn get_from_node(
+    cluster: &Cluster,
+    node: &str,
+    address: &str,
+    port: u16,
+) -> Result<String, String> {
     cluster.lab().in_network(node, || get(address, port)).map_err(|error| error.to_string())?
 }
 
@@ -25,13 +30,13 @@ fn is_closed(address: &str, port: u16) -> Result<(), String> {
 }
 
 fn hostnames(cluster: &Cluster, service: &str) -> BTreeSet<String> {
-    cluster.containers_of(service).iter().map(|c| c.run("hostname").ok()).collect()
+    cluster.service_containers(service).iter().map(|c| c.run("hostname").ok()).collect()
 }
 
 #[test]
-fn a_published_port_answers_on_every_node_from_outside_and_from_within() {
+fn ingress_port_is_reachable_on_every_node() {
     let cluster = Cluster::with_busybox(1, 2);
-    cluster.web("web", "--publish 8080:80 --replicas 2 --constraint node.hostname!=w2");
+    cluster.create_web("web", "--publish 8080:80 --replicas 2 --constraint node.hostname!=w2");
     cluster.wait_running("m1", "web", 2);
     let names = hostnames(&cluster, "web");
     for node in ["m1", "w1", "w2"] {
@@ -42,84 +47,84 @@ fn a_published_port_answers_on_every_node_from_outside_and_from_within() {
             let pages = pages?;
             if pages == names { Ok(()) } else { Err(format!("{pages:?} of {names:?}")) }
         });
-        for own in [address.as_str(), "127.0.0.1"] {
-            let page = local(&cluster, node, own, 8080);
-            assert!(page.is_ok(), "{own} on {node} itself: {page:?}");
+        for target in [address.as_str(), "127.0.0.1"] {
+            let page = get_from_node(&cluster, node, target, 8080);
+            assert!(page.is_ok(), "{target} on {node} itself: {page:?}");
         }
         // The request comes from another host of the cluster.
         let other = if node == "m1" { "w1" } else { "m1" };
-        local(&cluster, other, &address, 8080).unwrap();
+        get_from_node(&cluster, other, &address, 8080).unwrap();
     }
-    let listed = "swarmctl service ls --format '{{.Ports}}'";
-    assert_eq!(cluster.shell("m1", listed).ok(), "*:8080->80/tcp");
+    let list = "swarmctl service ls --format '{{.Ports}}'";
+    assert_eq!(cluster.shell("m1", list).ok(), "*:8080->80/tcp");
 }
 
 #[test]
-fn a_host_mode_port_is_open_only_where_a_task_runs_and_on_the_address_it_names() {
+fn host_port_binds_only_task_node_and_address() {
     let cluster = Cluster::with_busybox(1, 1);
     let publish = "--publish mode=host,published=8082,target=80";
-    cluster.web("web", &format!("{publish} --constraint node.hostname==w1"));
+    cluster.create_web("web", &format!("{publish} --constraint node.hostname==w1"));
     cluster.wait_running("m1", "web", 1);
     eventually("the task's node answers", || get(&cluster.address("w1"), 8082));
-    local(&cluster, "w1", "127.0.0.1", 8082).unwrap();
+    get_from_node(&cluster, "w1", "127.0.0.1", 8082).unwrap();
     is_closed(&cluster.address("m1"), 8082).unwrap();
     let ports = "swarmctl service ps --format '{{.Ports}}' web";
     assert_eq!(cluster.shell("m1", ports).ok(), "*:8082->80/tcp");
     let publish = "--publish mode=host,published=8083,target=80,host_ip=127.0.0.1";
-    cluster.web("inner", &format!("{publish} --constraint node.hostname==w1"));
+    cluster.create_web("inner", &format!("{publish} --constraint node.hostname==w1"));
     cluster.wait_running("m1", "inner", 1);
-    eventually("the named address answers", || local(&cluster, "w1", "127.0.0.1", 8083));
+    eventually("the named address answers", || get_from_node(&cluster, "w1", "127.0.0.1", 8083));
     is_closed(&cluster.address("w1"), 8083).unwrap();
     cluster.shell("m1", "swarmctl service rm web inner").ok();
     eventually("the port is closed again", || is_closed(&cluster.address("w1"), 8082));
 }
 
 #[test]
-fn a_port_that_is_not_named_is_chosen_and_every_port_is_free_again_after_its_service() {
+fn ports_are_assigned_dynamically_and_released() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.web("any", "--publish 80");
-    cluster.web("fixed", "--publish 8084:80");
+    cluster.create_web("any", "--publish 80");
+    cluster.create_web("fixed", "--publish 8084:80");
     cluster.wait_running("m1", "any", 1);
     cluster.wait_running("m1", "fixed", 1);
-    let listed = "swarmctl service ls --format '{{.Ports}}' --filter name=any";
-    let shown = cluster.shell("m1", listed).ok();
-    let port: u16 = shown.split([':', '-']).nth(1).unwrap().parse().unwrap();
-    assert!((30_000..=32_767).contains(&port), "{shown}");
-    assert_eq!(shown, format!("*:{port}->80/tcp"));
+    let list = "swarmctl service ls --format '{{.Ports}}' --filter name=any";
+    let output = cluster.shell("m1", list).ok();
+    let port: u16 = output.split([':', '-']).nth(1).unwrap().parse().unwrap();
+    assert!((30_000..=32_767).contains(&port), "{output}");
+    assert_eq!(output, format!("*:{port}->80/tcp"));
     eventually("the chosen port answers", || get(&cluster.address("m1"), port));
     let again = "swarmctl service create -d --name again --publish 8084:80 busybox sleep 1";
-    let refused = cluster.shell("m1", again).refused();
-    assert!(refused.contains("8084") && refused.contains("fixed"), "{refused}");
+    let error = cluster.shell("m1", again).failure();
+    assert!(error.contains("8084") && error.contains("fixed"), "{error}");
     cluster.shell("m1", "swarmctl service rm any fixed").ok();
     for port in [port, 8084] {
         eventually("it is closed", || is_closed(&cluster.address("m1"), port));
     }
-    cluster.web("again", "--publish 8084:80");
+    cluster.create_web("again", "--publish 8084:80");
     cluster.wait_running("m1", "again", 1);
     eventually("another service has it", || get(&cluster.address("m1"), 8084));
 }
 
 #[test]
-fn the_port_of_a_program_is_not_chosen_however_many_ports_containers_have() {
+fn dynamic_ports_avoid_host_sockets_among_many_mappings() {
     let cluster = Cluster::with_busybox(1, 0);
     let publish = |port| format!("-p mode=host,published={port},target=9,protocol=udp ");
-    cluster.sleepers("crowd", &(2000..2300).map(publish).collect::<String>());
+    cluster.create_idle("crowd", &(2000..2300).map(publish).collect::<String>());
     cluster.wait_running("m1", "crowd", 1);
-    let program = cluster.lab().in_network("m1", || UdpSocket::bind("0.0.0.0:30000"));
-    let _program = program.unwrap().unwrap();
+    let socket = cluster.lab().in_network("m1", || UdpSocket::bind("0.0.0.0:30000"));
+    let _socket = socket.unwrap().unwrap();
     eventually("the managers know of the program", || {
-        cluster.sleepers("any", "--replicas 0 --publish 9/udp");
-        let listed = "swarmctl service ls --format '{{.Ports}}' --filter name=any";
-        let shown = cluster.shell("m1", listed).ok();
+        cluster.create_idle("any", "--replicas 0 --publish 9/udp");
+        let list = "swarmctl service ls --format '{{.Ports}}' --filter name=any";
+        let output = cluster.shell("m1", list).ok();
         cluster.shell("m1", "swarmctl service rm any").ok();
-        if shown == "*:30001->9/udp" { Ok(()) } else { Err(shown) }
+        if output == "*:30001->9/udp" { Ok(()) } else { Err(output) }
     });
 }
 
 #[test]
-fn ports_are_published_and_unpublished_while_the_service_runs() {
+fn update_publishes_and_unpublishes_ports() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.web("web", "--update-monitor 1ms");
+    cluster.create_web("web", "--update-monitor 1ms");
     cluster.wait_running("m1", "web", 1);
     is_closed(&cluster.address("m1"), 8085).unwrap();
     cluster.shell("m1", "swarmctl service update -q --publish-add 8085:80 web").ok();
@@ -129,7 +134,7 @@ fn ports_are_published_and_unpublished_while_the_service_runs() {
 }
 
 #[test]
-fn requests_are_answered_without_a_gap_while_tasks_move() {
+fn no_requests_fail_during_rolling_update() {
     let cluster = Cluster::with_busybox(1, 2);
     let create = "swarmctl service create -d --name web --publish 8086:80 --replicas 2 \
                   --update-order start-first --update-monitor 1ms \
@@ -143,31 +148,31 @@ fn requests_are_answered_without_a_gap_while_tasks_move() {
         addresses.iter().try_for_each(|address| get(address, 8086).map(drop))
     });
     let stop = AtomicBool::new(false);
-    let (asked, failed) = std::thread::scope(|scope| {
-        let asking = scope.spawn(|| {
-            let (mut asked, mut failed) = (0, Vec::new());
+    let (sent, failed) = std::thread::scope(|scope| {
+        let client = scope.spawn(|| {
+            let (mut sent, mut failed) = (0, Vec::new());
             for address in addresses.iter().cycle() {
                 if stop.load(Ordering::Relaxed) {
                     break;
                 }
-                asked += 1;
+                sent += 1;
                 failed.extend(get(address, 8086).err());
             }
-            (asked, failed)
+            (sent, failed)
         });
         let update = cluster.shell("m1", "swarmctl service update -q --force web");
-        let gone = std::panic::catch_unwind(AssertUnwindSafe(|| {
+        let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
             eventually("the old tasks are gone", || {
-                let left = cluster.containers_of("web").len();
-                if left == 2 { Ok(()) } else { Err(format!("{left}")) }
+                let count = cluster.service_containers("web").len();
+                if count == 2 { Ok(()) } else { Err(format!("{count}")) }
             });
         }));
         // This must also be set after a panic, or the other thread would never end.
         stop.store(true, Ordering::Relaxed);
-        gone.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         update.ok();
-        asking.join().unwrap()
+        client.join().unwrap()
     });
-    assert!(asked > 20, "{asked}");
-    assert!(failed.is_empty(), "{} of {asked} failed: {failed:?}", failed.len());
+    assert!(sent > 20, "{sent}");
+    assert!(failed.is_empty(), "{} of {sent} failed: {failed:?}", failed.len());
 }

@@ -6,37 +6,37 @@ use tempfile::TempDir;
 const JOB: &str = "swarmctl service create --mode replicated-job --restart-delay 100ms";
 
 #[test]
-fn a_job_is_waited_for_and_its_failure_is_the_commands() {
+fn create_waits_for_job_and_propagates_failure() {
     let cluster = Cluster::with_busybox(1, 1);
     let sum = format!("{JOB} --name sum --replicas 4 --max-concurrent 2 busybox true");
-    let shown = cluster.shell("m1", &sum).ok();
-    assert!(shown.contains("job progress: 4 out of 4 complete"), "{shown}");
-    assert!(shown.ends_with("job complete"), "{shown}");
-    let listed = "swarmctl service ls --format '{{.Mode}} {{.Replicas}}'";
-    assert_eq!(cluster.shell("m1", listed).ok(), "replicated job 0/2 (4/4 completed)");
+    let output = cluster.shell("m1", &sum).ok();
+    assert!(output.contains("job progress: 4 out of 4 complete"), "{output}");
+    assert!(output.ends_with("job complete"), "{output}");
+    let list = "swarmctl service ls --format '{{.Mode}} {{.Replicas}}'";
+    assert_eq!(cluster.shell("m1", list).ok(), "replicated job 0/2 (4/4 completed)");
     let failing = format!("{JOB} --name bad --restart-max-attempts 1 busybox sh -c 'exit 3'");
     let failed = cluster.shell("m1", &failing);
     assert_ne!(failed.code, Some(0), "{failed:?}");
     assert!(failed.stderr.contains("bad.1: task: non-zero exit (3)"), "{failed:?}");
     let before = cluster.shell("m1", "swarmctl service ps -q --no-trunc sum").ok();
-    let shown = cluster.shell("m1", "swarmctl service update --force sum").ok();
-    assert!(shown.ends_with("job complete"), "{shown}");
+    let output = cluster.shell("m1", "swarmctl service update --force sum").ok();
+    assert!(output.ends_with("job complete"), "{output}");
     let after = cluster.shell("m1", "swarmctl service ps -q --no-trunc sum").ok();
     assert_eq!(after.lines().count(), 4);
     assert!(after.lines().all(|task| !before.contains(task)), "{before} {after}");
 }
 
 #[test]
-fn a_scheduled_job_runs_when_it_is_due() {
+fn scheduled_job_runs_when_due() {
     let cluster = Cluster::with_busybox(1, 0);
     let tick = format!("{JOB} --name tick --schedule '* * * * *' busybox true");
     cluster.shell("m1", &tick).ok();
-    let listed = "swarmctl service ls --format '{{.Replicas}}'";
-    assert_eq!(cluster.shell("m1", listed).ok(), "0/1 (0/1 completed)");
+    let list = "swarmctl service ls --format '{{.Replicas}}'";
+    assert_eq!(cluster.shell("m1", list).ok(), "0/1 (0/1 completed)");
     // The job may take a minute, and its start some time more.
     eventually_within(std::time::Duration::from_secs(90), "the first run is over", || {
-        let listed = cluster.shell("m1", listed).ok();
-        if listed == "0/1 (1/1 completed)" { Ok(()) } else { Err(listed) }
+        let replicas = cluster.shell("m1", list).ok();
+        if replicas == "0/1 (1/1 completed)" { Ok(()) } else { Err(replicas) }
     });
 }
 
@@ -70,17 +70,17 @@ volumes:
 "#;
 
 #[test]
-fn a_stack_starts_in_the_order_of_its_dependencies_and_an_update_waits_for_its_migration() {
+fn stack_respects_dependencies_on_deploy_and_update() {
     let cluster = Cluster::with_busybox(1, 0);
-    let folder = TempDir::new().expect("a folder");
-    std::fs::write(folder.path().join("compose.yaml"), SHOP).expect("the folder is writable");
+    let dir = TempDir::new().expect("a folder");
+    std::fs::write(dir.path().join("compose.yaml"), SHOP).expect("the folder is writable");
     let deploy = |environment: &str| {
         let line = format!("{environment} swarmctl stack deploy -c compose.yaml shop");
-        Outcome::of(cluster.shell_command("m1", &line).current_dir(folder.path()))
+        Outcome::run(cluster.shell_command("m1", &line).current_dir(dir.path()))
     };
-    let shown = deploy("RELEASE=1").ok();
-    assert!(shown.contains("waiting for shop_db to be healthy"), "{shown}");
-    assert!(shown.contains("shop_migrate: job complete"), "{shown}");
+    let output = deploy("RELEASE=1").ok();
+    assert!(output.contains("waiting for shop_db to be healthy"), "{output}");
+    assert!(output.contains("shop_migrate: job complete"), "{output}");
     let app = |name: &str| cluster.container("shop_app", name);
     let release = || {
         let environment = app("m1").run("tr '\\0' '\\n' </proc/1/environ").ok();

@@ -8,12 +8,12 @@ use std::time::Duration;
 use support::{Cluster, eventually};
 
 /// How long a line may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LINE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Ends a command that follows logs, also when the test fails.
-struct Following(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Following {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -21,7 +21,7 @@ impl Drop for Following {
 }
 
 #[test]
-fn logs_come_from_every_node_with_tail_and_timestamps_and_can_be_followed() {
+fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let cluster = Cluster::with_busybox(2, 1);
     let dir = tempfile::tempdir().expect("a folder");
     let mount = format!("type=bind,source={},target=/flag", dir.path().display());
@@ -40,31 +40,31 @@ fn logs_come_from_every_node_with_tail_and_timestamps_and_can_be_followed() {
     let logs = cluster.ctl("m2", &["service", "logs", "s"]);
     assert_eq!(logs.stdout.matches(" line ").count(), 9, "{logs:#?}");
     assert_eq!(logs.stderr.matches("oops").count(), 3, "{logs:#?}");
-    let of_one = cluster.ctl("m2", &["service", "logs", "s.w1"]);
-    assert_eq!(of_one.stdout.matches(" line ").count(), 3, "{of_one:#?}");
+    let single_task = cluster.ctl("m2", &["service", "logs", "s.w1"]);
+    assert_eq!(single_task.stdout.matches(" line ").count(), 3, "{single_task:#?}");
     let last = cluster.ctl("m2", &["service", "logs", "--raw", "--tail", "2", "s"]);
     let both = format!("{}{}", last.stdout, last.stderr);
     assert_eq!(both.lines().count(), 6, "two lines of each of three tasks: {last:#?}");
     let stamped = cluster.ctl("m1", &["service", "logs", "--raw", "-t", "--tail", "2", "s"]).ok();
-    let zoned = |line: &str| line.starts_with("20") && line.contains("Z on-");
-    assert!(stamped.lines().all(zoned), "{stamped}");
+    let has_timestamp = |line: &str| line.starts_with("20") && line.contains("Z on-");
+    assert!(stamped.lines().all(has_timestamp), "{stamped}");
 
     // Only the last line is on stdout. The one before is on stderr.
     let mut follow = cluster.ctl_command("m2", &["service", "logs", "-f", "--tail", "1", "s"]);
     let child = follow.stdout(Stdio::piped()).spawn().expect("swarmctl starts");
-    let mut child = Following(child);
+    let mut child = KillOnDrop(child);
     std::fs::write(dir.path().join("go"), "").expect("writable");
     let lines = BufReader::new(child.0.stdout.take().expect("piped")).lines();
-    let (heard, hear) = mpsc::channel();
-    std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| heard.send(line)));
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
     for _ in 0..3 {
-        let line = hear.recv_timeout(PATIENCE).expect("a line of each task");
+        let line = receiver.recv_timeout(LINE_TIMEOUT).expect("a line of each task");
         assert!(line.ends_with("| more"), "{line}");
     }
 }
 
 #[test]
-fn lines_are_whole_and_by_time_and_those_of_replaced_tasks_come_only_if_asked_for() {
+fn logs_are_complete_sorted_and_omit_replaced_tasks() {
     const LONG: usize = 40_000;
     let cluster = Cluster::with_busybox(1, 1);
     let script = format!(
@@ -75,8 +75,8 @@ fn lines_are_whole_and_by_time_and_those_of_replaced_tasks_come_only_if_asked_fo
     cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", &script]].concat());
     cluster.wait_running("m1", "s", 2);
     let logs = |flags: &str| {
-        let shown = cluster.shell("m1", &format!("swarmctl service logs --raw {flags} s")).ok();
-        shown.lines().map(str::to_owned).collect::<Vec<_>>()
+        let output = cluster.shell("m1", &format!("swarmctl service logs --raw {flags} s")).ok();
+        output.lines().map(str::to_owned).collect::<Vec<_>>()
     };
     eventually("both have said everything", || match logs("") {
         lines if lines.len() == 4 => Ok(()),

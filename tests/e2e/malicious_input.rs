@@ -19,16 +19,16 @@ const LONG_NAME: &str = r#"
 "#;
 
 #[test]
-fn an_image_that_no_node_can_unpack_is_refused_in_few_words_and_holds_up_no_other_task() {
+fn unpack_failure_is_brief_and_blocks_no_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = tempfile::tempdir().unwrap();
     let archive = busybox();
-    let made = Command::new("sh")
+    let output = Command::new("sh")
         .args(["-euc", LONG_NAME, "sh"])
         .args([dir.path(), archive.as_path()])
         .output()
         .unwrap();
-    Outcome::from_output("make the image".into(), made).ok();
+    Outcome::from_output("make the image".into(), output).ok();
     let long = dir.path().join("long.tar");
     cluster.ctl("m1", &["image", "load", "-i", long.to_str().unwrap()]).ok();
     cluster.create("m1", &["--name", "long", "--restart-condition", "none", "long:1"]);
@@ -41,39 +41,42 @@ fn an_image_that_no_node_can_unpack_is_refused_in_few_words_and_holds_up_no_othe
 }
 
 #[test]
-fn who_says_nothing_keeps_no_collector_from_the_metrics() {
+fn idle_connections_do_not_block_metrics_scrapes() {
     let cluster = Cluster::with_flags(1, 0, "--metrics-addr 0.0.0.0:9323");
     let address = cluster.address("m1");
     let url = format!("https://{address}:9323/metrics");
     let line = format!("curl -sk --max-time 5 -o /dev/null -w '%{{http_code}}' {url}");
-    let ask = || match cluster.on_host("m1", &line).stdout {
+    let scrape = || match cluster.on_host("m1", &line).stdout {
         code if code == "401" => Ok(()),
         other => Err(other),
     };
-    eventually("the port is open", ask);
+    eventually("the port is open", scrape);
     let connect = |_| TcpStream::connect((address.as_str(), 9323)).expect("a connection");
-    let silent: Vec<TcpStream> = (0..200).map(connect).collect();
+    let idle: Vec<TcpStream> = (0..200).map(connect).collect();
     // Who is asked for a token has got in.
-    assert_eq!(ask(), Ok(()));
-    drop(silent);
+    assert_eq!(scrape(), Ok(()));
+    drop(idle);
 }
 
 #[test]
-fn a_connection_that_asks_nothing_is_ended_and_takes_no_place_from_others() {
+fn manager_closes_idle_connections() {
     let cluster = Cluster::new(1, 0);
     let addr = cluster.address("m1");
     // The input stays open, so this ends only when the manager closes the connection.
-    let silent = format!(
+    let idle = format!(
         "cd $(mktemp -d); mkfifo input; exec 3<>input; rm -r $PWD; \
          timeout 40 openssl s_client -quiet -connect {addr}:2377 <&3 >&2 2>&1; echo ended $?"
     );
-    let said = cluster.on_host("m1", &silent);
-    assert!(said.stdout.contains("ended") && !said.stdout.contains("ended 124"), "{said:?}");
+    let outcome = cluster.on_host("m1", &idle);
+    assert!(
+        outcome.stdout.contains("ended") && !outcome.stdout.contains("ended 124"),
+        "{outcome:?}"
+    );
     cluster.ctl("m1", &["node", "ls"]).ok();
 }
 
 #[test]
-fn templates_that_amplify_a_label_are_rejected() {
+fn rejects_templates_that_amplify_labels() {
     let cluster = Cluster::with_busybox(1, 0);
     let label = format!("--label=a={}", "x".repeat(100_000));
     let create = |name: &str, variables: &[String]| {
@@ -82,7 +85,7 @@ fn templates_that_amplify_a_label_are_rejected() {
         cluster.ctl("m1", &[&args[..], &["busybox", "true"]].concat())
     };
     let arguments = format!("--env=A={{{{if or{}}}}}x{{{{end}}}}", " .Service.Labels".repeat(1000));
-    assert!(create("arguments", &[arguments]).refused().contains("too complex"));
+    assert!(create("arguments", &[arguments]).failure().contains("too complex"));
     let variable = |index| format!("--env=A{index}={{{{.Service.Labels.a}}}}");
     create("variables", &(0..100).map(variable).collect::<Vec<_>>()).ok();
     cluster.wait_error("m1", "variables", "exceed their limit");

@@ -8,26 +8,27 @@ use support::{Cluster, Outcome, eventually};
 /// `hostname manager-status` of every present and former manager.
 fn managers(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.ManagerStatus}}";
-    let listed = cluster.ctl(node, &["node", "ls", "--format", format]);
-    let lines = listed.stdout.lines().map(|line| line.trim_end().to_owned());
+    let output = cluster.ctl(node, &["node", "ls", "--format", format]);
+    let lines = output.stdout.lines().map(|line| line.trim_end().to_owned());
     lines.filter(|line| line.contains(' ')).collect()
 }
 
 /// Waits until exactly this many managers are the leader or reachable, and none is unreachable.
-fn wait_managers(cluster: &Cluster, node: &str, wanted: usize) {
-    eventually(&format!("{node} sees {wanted} managers"), || {
-        let seen = managers(cluster, node);
-        let well = seen.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
-        let all = well.count() == wanted && seen.len() == wanted;
-        if all { Ok(()) } else { Err(format!("{seen:?}")) }
+fn wait_managers(cluster: &Cluster, node: &str, expected: usize) {
+    eventually(&format!("{node} sees {expected} managers"), || {
+        let actual = managers(cluster, node);
+        let available =
+            actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
+        let all = available.count() == expected && actual.len() == expected;
+        if all { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
-fn wait_unreachable(cluster: &Cluster, node: &str, lost: &str) {
-    eventually(&format!("{node} sees that {lost} does not answer"), || {
-        let seen = managers(cluster, node);
-        let gone = seen.contains(&format!("{lost} Unreachable"));
-        if gone { Ok(()) } else { Err(format!("{seen:?}")) }
+fn wait_unreachable(cluster: &Cluster, node: &str, down: &str) {
+    eventually(&format!("{node} sees that {down} does not answer"), || {
+        let actual = managers(cluster, node);
+        let unreachable = actual.contains(&format!("{down} Unreachable"));
+        if unreachable { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
@@ -37,21 +38,21 @@ fn manager_address(cluster: &Cluster, node: &str, manager: &str) -> String {
     cluster.ctl(node, &["node", "inspect", "--format", format, manager]).stdout.trim().to_owned()
 }
 
-const LOSS: &str =
+const QUORUM_LOSS: &str =
     "3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, reachable 1";
 
 #[test]
-fn whatever_would_lose_the_quorum_is_refused_with_the_arithmetic_and_changes_nothing() {
+fn rejects_membership_changes_that_lose_quorum() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
     let names = ["m1", "m2", "m3"];
-    let [other, lost] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
+    let [other, down] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
         panic!("{leader} of {names:?}")
     };
-    cluster.lab().kill(lost).expect("kill");
-    wait_unreachable(&cluster, &leader, lost);
+    cluster.lab().kill(down).expect("kill");
+    wait_unreachable(&cluster, &leader, down);
     let before = managers(&cluster, other);
-    for (at, args) in [
+    for (node, args) in [
         (leader.as_str(), ["node", "demote", other].as_slice()),
         (other, &["node", "demote", other]),
         (other, &["node", "demote", &leader]),
@@ -59,60 +60,63 @@ fn whatever_would_lose_the_quorum_is_refused_with_the_arithmetic_and_changes_not
         (other, &["leave"]),
         (&leader, &["leave"]),
     ] {
-        let refused = cluster.ctl(at, args).refused();
-        assert!(refused.contains(LOSS), "{at}: {args:?}: {refused}");
+        let error = cluster.ctl(node, args).failure();
+        assert!(error.contains(QUORUM_LOSS), "{node}: {args:?}: {error}");
     }
-    let refused = cluster.ctl(&leader, &["node", "rm", "--force", lost]).refused();
-    assert!(refused.contains("must be demoted to worker before removal"), "{refused}");
-    assert!(refused.contains("after this 2 managers, quorum 2, reachable 2"), "{refused}");
+    let error = cluster.ctl(&leader, &["node", "rm", "--force", down]).failure();
+    assert!(error.contains("must be demoted to worker before removal"), "{error}");
+    assert!(error.contains("after this 2 managers, quorum 2, reachable 2"), "{error}");
     assert_eq!(managers(&cluster, other), before);
 
     // The dead manager can be removed, and then a living one: the last one has a quorum by itself.
-    cluster.ctl(other, &["node", "demote", lost]).ok();
+    cluster.ctl(other, &["node", "demote", down]).ok();
     wait_managers(&cluster, &leader, 2);
     cluster.ctl(other, &["node", "demote", other]).ok();
     wait_managers(&cluster, &leader, 1);
-    let refused = cluster.ctl(&leader, &["node", "demote", &leader]).refused();
-    assert!(refused.contains("attempting to demote the last manager"), "{refused}");
-    cluster.ctl(&leader, &["node", "rm", "--force", lost]).ok();
+    let error = cluster.ctl(&leader, &["node", "demote", &leader]).failure();
+    assert!(error.contains("attempting to demote the last manager"), "{error}");
+    cluster.ctl(&leader, &["node", "rm", "--force", down]).ok();
 }
 
 #[test]
-fn a_manager_that_was_just_demoted_leaves_like_a_worker() {
+fn demoted_manager_can_leave_immediately() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
     let other = if leader == "m3" { "m2" } else { "m3" };
     cluster.ctl(&leader, &["node", "demote", other]).ok();
-    let refused = cluster.ctl(&leader, &["node", "rm", other]).refused();
-    let said = ["is being demoted", "is not down"].iter().any(|why| refused.contains(why));
-    assert!(said, "{refused}");
+    let error = cluster.ctl(&leader, &["node", "rm", other]).failure();
+    let matched = ["is being demoted", "is not down"].iter().any(|reason| error.contains(reason));
+    assert!(matched, "{error}");
     assert_eq!(cluster.ctl(other, &["leave"]).ok(), "Node left the swarm.");
     wait_managers(&cluster, &leader, 2);
 }
 
 #[test]
-fn a_forced_leave_says_what_is_lost_and_those_left_say_who_is_missing() {
+fn forced_leave_reports_quorum_loss_and_missing_managers() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
     let names = ["m1", "m2", "m3"];
-    let [other, lost] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
+    let [other, down] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
         panic!("{leader} of {names:?}")
     };
-    cluster.lab().kill(lost).expect("kill");
-    wait_unreachable(&cluster, &leader, lost);
-    let left = cluster.ctl(other, &["leave", "--force"]);
-    assert_eq!(left.code, Some(0), "{left:?}");
-    assert!(left.stderr.contains("the swarm has lost its quorum: 1 of 3 managers"), "{left:?}");
-    assert!(left.stderr.contains(LOSS), "{left:?}");
-    let refused = cluster.ctl(&leader, &["node", "ls"]).refused();
-    assert!(refused.contains("1 of 3 managers answer and 2 are needed"), "{refused}");
-    assert!(refused.contains(&format!("{lost} at ")), "{refused}");
+    cluster.lab().kill(down).expect("kill");
+    wait_unreachable(&cluster, &leader, down);
+    let outcome = cluster.ctl(other, &["leave", "--force"]);
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
+    assert!(
+        outcome.stderr.contains("the swarm has lost its quorum: 1 of 3 managers"),
+        "{outcome:?}"
+    );
+    assert!(outcome.stderr.contains(QUORUM_LOSS), "{outcome:?}");
+    let error = cluster.ctl(&leader, &["node", "ls"]).failure();
+    assert!(error.contains("1 of 3 managers answer and 2 are needed"), "{error}");
+    assert!(error.contains(&format!("{down} at ")), "{error}");
     let info = cluster.ctl(&leader, &["info"]).ok();
     assert!(info.contains("swarmctl cluster set-managers"), "{info}");
 }
 
 #[test]
-fn managers_promoted_and_demoted_at_the_same_time_all_end_as_asked() {
+fn concurrent_promotions_and_demotions_succeed() {
     let cluster = Cluster::new(1, 2);
     let both = |verb: &str| {
         std::thread::scope(|scope| {
@@ -134,7 +138,7 @@ fn managers_promoted_and_demoted_at_the_same_time_all_end_as_asked() {
 }
 
 #[test]
-fn a_manager_whose_host_has_another_address_is_found_again_also_the_leader() {
+fn manager_is_rediscovered_after_address_change() {
     let mut cluster = Cluster::new(3, 1);
     for round in 0..2 {
         let node = cluster.leader("m1").expect("a leader");
@@ -143,27 +147,27 @@ fn a_manager_whose_host_has_another_address_is_found_again_also_the_leader() {
         cluster.lab().start(&node).expect("start");
         for witness in ["m1", "m2", "m3"] {
             eventually(&format!("{witness} knows where {node} is"), || {
-                let seen = manager_address(&cluster, witness, &node);
-                if seen.starts_with(&format!("{address}:")) { Ok(()) } else { Err(seen) }
+                let actual = manager_address(&cluster, witness, &node);
+                if actual.starts_with(&format!("{address}:")) { Ok(()) } else { Err(actual) }
             });
         }
         wait_managers(&cluster, &node, 3);
         let name = format!("moved{round}");
         cluster.ctl(&node, &["config", "create", &name, "/etc/hostname"]).ok();
         eventually("the worker was told", || {
-            let known = cluster.ctl("w1", &["info"]).stdout;
-            if known.contains(&address) { Ok(()) } else { Err(known) }
+            let info = cluster.ctl("w1", &["info"]).stdout;
+            if info.contains(&address) { Ok(()) } else { Err(info) }
         });
     }
 }
 
 #[test]
-fn managers_that_all_moved_find_each_other_through_a_worker_and_its_tasks_go_on() {
+fn moved_managers_rediscover_each_other_through_worker() {
     let mut cluster = Cluster::with_busybox(3, 1);
-    let place = ["--constraint", "node.role==worker", "--name", "s"];
-    cluster.create("m1", &[&place[..], &["busybox", "sleep", "1000"]].concat());
+    let placement = ["--constraint", "node.role==worker", "--name", "s"];
+    cluster.create("m1", &[&placement[..], &["busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 1);
-    let before = cluster.containers();
+    let before = cluster.container_pids();
     let moved: Vec<String> = ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
     for node in ["m1", "m2", "m3"] {
         cluster.lab().start(node).expect("start");
@@ -171,17 +175,17 @@ fn managers_that_all_moved_find_each_other_through_a_worker_and_its_tasks_go_on(
     wait_managers(&cluster, "m3", 3);
     for (node, address) in ["m1", "m2", "m3"].iter().zip(&moved) {
         eventually("the new address is written down", || {
-            let seen = manager_address(&cluster, "m1", node);
-            if seen.starts_with(&format!("{address}:")) { Ok(()) } else { Err(seen) }
+            let actual = manager_address(&cluster, "m1", node);
+            if actual.starts_with(&format!("{address}:")) { Ok(()) } else { Err(actual) }
         });
     }
     cluster.ctl("m2", &["service", "scale", "-d", "s=2"]).ok();
     cluster.wait_running("m2", "s", 2);
-    assert!(cluster.containers().is_superset(&before), "what ran goes on");
+    assert!(cluster.container_pids().is_superset(&before), "what ran goes on");
 }
 
 #[test]
-fn managers_that_all_moved_unseen_say_what_to_do_and_that_helps() {
+fn moved_managers_recover_with_manual_addresses() {
     let mut cluster = Cluster::new(3, 0);
     cluster.ctl("m1", &["config", "create", "kept", "/etc/hostname"]).ok();
     let former = cluster.address("m2");
@@ -190,19 +194,16 @@ fn managers_that_all_moved_unseen_say_what_to_do_and_that_helps() {
         cluster.lab().start(node).expect("start");
     }
     cluster.lab().wait_ready("m1", std::time::Duration::from_secs(60)).expect("m1 listens");
-    let refused = cluster.ctl("m1", &["config", "ls"]).refused();
-    assert!(refused.contains("this manager moved from"), "{refused}");
-    assert!(
-        refused.contains(&former) && refused.contains("swarmctl cluster set-managers"),
-        "{refused}"
-    );
+    let error = cluster.ctl("m1", &["config", "ls"]).failure();
+    assert!(error.contains("this manager moved from"), "{error}");
+    assert!(error.contains(&former) && error.contains("swarmctl cluster set-managers"), "{error}");
     let info = cluster.ctl("m1", &["info"]).ok();
     assert!(info.contains("swarmctl cluster set-managers"), "{info}");
-    let nobody = cluster.ctl("m1", &["reach", &former]).refused();
-    assert!(nobody.contains(&format!("no manager at {former}:2377")), "{nobody}");
+    let failure = cluster.ctl("m1", &["reach", &former]).failure();
+    assert!(failure.contains(&format!("no manager at {former}:2377")), "{failure}");
 
-    let found = cluster.ctl("m1", &["reach", &moved[1]]).ok();
-    assert!(found.contains(&format!("answers at {}:2377", moved[1])), "{found}");
+    let output = cluster.ctl("m1", &["reach", &moved[1]]).ok();
+    assert!(output.contains(&format!("answers at {}:2377", moved[1])), "{output}");
     wait_managers_up(&cluster, "m1", 2);
     cluster.ctl("m1", &["reach", &moved[2]]).ok();
     wait_managers(&cluster, "m3", 3);
@@ -210,62 +211,63 @@ fn managers_that_all_moved_unseen_say_what_to_do_and_that_helps() {
 }
 
 /// Waits until this many managers are the leader or reachable.
-fn wait_managers_up(cluster: &Cluster, node: &str, wanted: usize) {
-    eventually(&format!("{node} sees {wanted} managers up"), || {
-        let seen = managers(cluster, node);
-        let well = seen.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
-        if well.count() >= wanted { Ok(()) } else { Err(format!("{seen:?}")) }
+fn wait_managers_up(cluster: &Cluster, node: &str, expected: usize) {
+    eventually(&format!("{node} sees {expected} managers up"), || {
+        let actual = managers(cluster, node);
+        let available =
+            actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
+        if available.count() >= expected { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
 #[test]
-fn a_manager_whose_log_is_gone_comes_back_by_itself() {
+fn manager_recovers_from_lost_raft_log() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("a leader");
-    for lost in [leader.as_str(), "m2"] {
-        cluster.lab().kill(lost).expect("kill");
-        let folder = cluster.state_dir(lost).join("cluster/raft");
-        std::fs::remove_dir_all(&folder).expect("the log's folder");
-        cluster.lab().start(lost).expect("start");
+    for down in [leader.as_str(), "m2"] {
+        cluster.lab().kill(down).expect("kill");
+        let dir = cluster.state_dir(down).join("cluster/raft");
+        std::fs::remove_dir_all(&dir).expect("the log's folder");
+        cluster.lab().start(down).expect("start");
         eventually("it serves again", || {
-            let listed = cluster.ctl(lost, &["node", "ls"]);
-            if listed.code == Some(0) { Ok(()) } else { Err(listed.stderr) }
+            let output = cluster.ctl(down, &["node", "ls"]);
+            if output.code == Some(0) { Ok(()) } else { Err(output.stderr) }
         });
-        wait_managers(&cluster, lost, 3);
-        let name = format!("by-{lost}-{}", folder.exists());
-        cluster.ctl(lost, &["config", "create", &name, "/etc/hostname"]).ok();
+        wait_managers(&cluster, down, 3);
+        let name = format!("by-{down}-{}", dir.exists());
+        cluster.ctl(down, &["config", "create", &name, "/etc/hostname"]).ok();
     }
 }
 
 #[test]
-fn a_manager_that_is_lost_for_long_is_replaced_by_the_node_set_aside_for_it() {
+fn spare_node_replaces_unreachable_manager() {
     let cluster = Cluster::new(3, 2);
     cluster.ctl("m1", &["node", "update", "--label-add", "swarm.spare-manager=true", "w2"]).ok();
     cluster.ctl("m1", &["update", "--spare-managers", "3", "--spare-after", "10s"]).ok();
     let leader = cluster.leader("m1").expect("a leader");
-    let lost = ["m1", "m2", "m3"].into_iter().find(|n| **n != *leader).expect("a follower");
-    cluster.lab().kill(lost).expect("kill");
+    let down = ["m1", "m2", "m3"].into_iter().find(|n| **n != *leader).expect("a follower");
+    cluster.lab().kill(down).expect("kill");
     let role = |node: &str| {
         cluster.ctl(&leader, &["node", "inspect", "--format", "{{.Spec.Role}}", node]).ok()
     };
     eventually("w2 is a manager in its place", || {
-        let seen = managers(&cluster, &leader);
-        let there = seen.contains(&"w2 Reachable".to_owned());
-        let gone = !seen.iter().any(|m| m.starts_with(lost));
-        if there && gone && seen.len() == 3 { Ok(()) } else { Err(format!("{seen:?}")) }
+        let actual = managers(&cluster, &leader);
+        let promoted = actual.contains(&"w2 Reachable".to_owned());
+        let removed = !actual.iter().any(|m| m.starts_with(down));
+        if promoted && removed && actual.len() == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert_eq!(role("w1"), "worker", "a node not set aside stays what it is");
     // The host that was lost joins again as a worker.
-    cluster.lab().start(lost).expect("start");
+    cluster.lab().start(down).expect("start");
     eventually("it is a worker", || {
-        let refused = cluster.ctl(lost, &["node", "ls"]);
-        let worker = refused.stderr.contains("this node is a worker");
-        if worker { Ok(()) } else { Err(format!("{refused:?}")) }
+        let outcome = cluster.ctl(down, &["node", "ls"]);
+        let worker = outcome.stderr.contains("this node is a worker");
+        if worker { Ok(()) } else { Err(format!("{outcome:?}")) }
     });
 }
 
 #[test]
-fn every_command_is_carried_out_once_while_leaders_are_killed() {
+fn commands_apply_exactly_once_across_leader_kills() {
     let cluster = Cluster::new(3, 0);
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -278,9 +280,10 @@ fn every_command_is_carried_out_once_while_leaders_are_killed() {
                 };
                 cluster.lab().kill(&leader).expect("kill");
                 eventually("another leads", || {
-                    let others = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader);
-                    let mut seen = others.map(|m| cluster.leader(m));
-                    let next = seen.find(|seen| seen.as_ref().is_ok_and(|now| *now != leader));
+                    let followers = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader);
+                    let mut actual = followers.map(|m| cluster.leader(m));
+                    let next =
+                        actual.find(|actual| actual.as_ref().is_ok_and(|now| *now != leader));
                     next.unwrap_or_else(|| Err("no leader".into()))
                 });
                 // A service manager would also restart the daemon.
@@ -294,7 +297,7 @@ fn every_command_is_carried_out_once_while_leaders_are_killed() {
         let loops: Vec<_> = ["m1", "m2", "m3"]
             .map(|node| {
                 let cluster = &cluster;
-                scope.spawn(move || (0..12).for_each(|n| change_once(cluster, node, n)))
+                scope.spawn(move || (0..12).for_each(|n| create_update_remove(cluster, node, n)))
             })
             .into_iter()
             .collect();
@@ -308,7 +311,7 @@ fn every_command_is_carried_out_once_while_leaders_are_killed() {
 }
 
 /// Runs a command on `node` as soon as its daemon accepts connections. A command that finds no daemon changes nothing.
-fn given(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
+fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     eventually(&format!("{node} is up"), || {
         let outcome = cluster.ctl(node, args);
         let absent = outcome.stderr.contains("swarmd is not running at");
@@ -317,17 +320,22 @@ fn given(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
 }
 
 /// Creates, updates and removes a service. If one of these commands was executed twice or not at all, one of them would fail.
-fn change_once(cluster: &Cluster, node: &str, n: usize) {
+fn create_update_remove(cluster: &Cluster, node: &str, n: usize) {
     let name = format!("{node}-{n}");
     let flags = ["service", "create", "-d", "--no-resolve-image", "--replicas", "0", "--name"];
-    let made = given(cluster, node, &[&flags[..], &[&name, "none"]].concat());
-    assert_eq!(made.code, Some(0), "create {name}: {made:?}");
+    let created = run_when_up(cluster, node, &[&flags[..], &[&name, "none"]].concat());
+    assert_eq!(created.code, Some(0), "create {name}: {created:?}");
     let label = format!("n={n}");
-    let changed = given(cluster, node, &["service", "update", "-d", "--label-add", &label, &name]);
-    assert_eq!(changed.code, Some(0), "update {name}: {changed:?}");
+    let updated =
+        run_when_up(cluster, node, &["service", "update", "-d", "--label-add", &label, &name]);
+    assert_eq!(updated.code, Some(0), "update {name}: {updated:?}");
     let format = "{{.Spec.Labels.n}}";
-    let seen = given(cluster, node, &["service", "inspect", "--format", format, &name]);
-    assert_eq!((seen.code, seen.stdout.trim()), (Some(0), n.to_string().as_str()), "{seen:?}");
-    let removed = given(cluster, node, &["service", "rm", &name]);
+    let actual = run_when_up(cluster, node, &["service", "inspect", "--format", format, &name]);
+    assert_eq!(
+        (actual.code, actual.stdout.trim()),
+        (Some(0), n.to_string().as_str()),
+        "{actual:?}"
+    );
+    let removed = run_when_up(cluster, node, &["service", "rm", &name]);
     assert_eq!(removed.code, Some(0), "rm {name}: {removed:?}");
 }

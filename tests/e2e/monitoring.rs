@@ -6,25 +6,25 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use serde_json::Value;
-use support::{Cluster, Outcome, Running, eventually, fetch, program, workspace};
+use support::{BackgroundProcess, Cluster, Outcome, eventually, fetch, find_tool, workspace};
 use tempfile::TempDir;
 
-const METRICS: u16 = 9323;
+const METRICS_PORT: u16 = 9323;
 /// Where collectors of traces listen.
 const COLLECTOR: &str = "127.0.0.1:4318";
 /// Where Prometheus listens, in the network of a node.
-const PROMETHEUS: u16 = 9090;
+const PROMETHEUS_PORT: u16 = 9090;
 /// The manager in the configuration that is shipped.
-const EXAMPLE: &str = "m1.example.com";
+const EXAMPLE_HOST: &str = "m1.example.com";
 
 /// The page that a node serves to its own host.
-fn page(cluster: &Cluster, node: &str) -> Result<String, String> {
-    let ask = || fetch("127.0.0.1", METRICS, "localhost/metrics");
-    cluster.lab().in_network(node, ask).map_err(|error| error.to_string())?
+fn scrape(cluster: &Cluster, node: &str) -> Result<String, String> {
+    let request = || fetch("127.0.0.1", METRICS_PORT, "localhost/metrics");
+    cluster.lab().in_network(node, request).map_err(|error| error.to_string())?
 }
 
 /// The names of metrics in the tables of the guide.
-fn in_guide() -> BTreeSet<String> {
+fn documented_metrics() -> BTreeSet<String> {
     let guide = std::fs::read_to_string(workspace().join("docs/guide/monitoring.md"));
     let guide = guide.expect("the guide");
     let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
@@ -33,7 +33,7 @@ fn in_guide() -> BTreeSet<String> {
 }
 
 /// Names as queries have them, from the lines that say what they are.
-fn on_page(page: &str) -> BTreeSet<String> {
+fn exposed_metrics(page: &str) -> BTreeSet<String> {
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let name = |(name, kind): (&str, &str)| match kind {
         "counter" => format!("{name}_total"),
@@ -43,7 +43,7 @@ fn on_page(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn what_a_service_uses_is_shown_and_served_with_all_that_the_guide_lists() {
+fn usage_is_reported_and_metrics_match_guide() {
     let cluster = Cluster::with_flags(1, 1, "--metrics-addr 127.0.0.1:9323");
     // Its task may use a tenth of a CPU, and uses all of it.
     let create = "swarmctl service create -d --name busy --stop-signal KILL --limit-cpu 0.1 \
@@ -51,19 +51,19 @@ fn what_a_service_uses_is_shown_and_served_with_all_that_the_guide_lists() {
     cluster.shell("m1", create).ok();
     eventually("the managers know what it uses", || {
         let line = "swarmctl service stats --since 1h --format '{{.CPUPerc}} {{.CPUSpan}}' busy";
-        let shown = cluster.shell("m1", line).ok();
-        let share = shown.split('%').next().and_then(|share| share.parse::<f64>().ok());
+        let output = cluster.shell("m1", line).ok();
+        let share = output.split('%').next().and_then(|share| share.parse::<f64>().ok());
         match share {
-            Some(share) if share > 5.0 && share < 20.0 && !shown.contains("--") => Ok(()),
-            _ => Err(shown),
+            Some(share) if share > 5.0 && share < 20.0 && !output.contains("--") => Ok(()),
+            _ => Err(output),
         }
     });
     let nodes = cluster.shell("m1", "swarmctl node stats --format '{{.Hostname}} {{.Disk}}'").ok();
     assert!(nodes.starts_with("m1 ") && nodes.contains("\nw1 "), "{nodes}");
     assert!(!nodes.contains("--"), "{nodes}");
 
-    let page_of_manager = eventually("the service is among the metrics", || {
-        let page = page(&cluster, "m1")?;
+    let manager_metrics = eventually("the service is among the metrics", || {
+        let page = scrape(&cluster, "m1")?;
         let running = "swarm_service_replicas_running{service=\"busy\"} 1";
         if page.contains(running) && page.contains("swarm_service_cpus{service=\"busy\"}") {
             Ok(page)
@@ -71,30 +71,30 @@ fn what_a_service_uses_is_shown_and_served_with_all_that_the_guide_lists() {
             Err(page)
         }
     });
-    assert_eq!(on_page(&page_of_manager), in_guide());
-    let page_of_worker = page(&cluster, "w1").expect("workers answer too");
-    assert!(page_of_worker.contains("swarm_containers{state=\"running\"} 1"), "{page_of_worker}");
-    assert!(!page_of_worker.contains("swarm_nodes"), "{page_of_worker}");
+    assert_eq!(exposed_metrics(&manager_metrics), documented_metrics());
+    let worker_metrics = scrape(&cluster, "w1").expect("workers answer too");
+    assert!(worker_metrics.contains("swarm_standalone{state=\"running\"} 1"), "{worker_metrics}");
+    assert!(!worker_metrics.contains("swarm_nodes"), "{worker_metrics}");
 }
 
 /// What Prometheus answers to a query.
 fn query(cluster: &Cluster, query: &str) -> Result<Value, String> {
     let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let page = format!("localhost/api/v1/query?query={encoded}");
-    let answer = cluster.lab().in_network("m1", || fetch("127.0.0.1", PROMETHEUS, &page));
-    let answer = answer.map_err(|error| error.to_string())??;
-    serde_json::from_str(&answer).map_err(|error| format!("{error}: {answer}"))
+    let response = cluster.lab().in_network("m1", || fetch("127.0.0.1", PROMETHEUS_PORT, &page));
+    let response = response.map_err(|error| error.to_string())??;
+    serde_json::from_str(&response).map_err(|error| format!("{error}: {response}"))
 }
 
 /// The value of the first series that a query finds.
-fn ask(cluster: &Cluster, words: &str) -> Result<String, String> {
-    let answer = query(cluster, words)?;
-    let value = answer["data"]["result"][0]["value"][1].as_str();
-    value.map(str::to_owned).ok_or_else(|| answer.to_string())
+fn query_value(cluster: &Cluster, expr: &str) -> Result<String, String> {
+    let response = query(cluster, expr)?;
+    let value = response["data"]["result"][0]["value"][1].as_str();
+    value.map(str::to_owned).ok_or_else(|| response.to_string())
 }
 
 /// All that the dashboard asks, with its variables as Grafana fills them in.
-fn of_dashboard() -> Vec<String> {
+fn dashboard_queries() -> Vec<String> {
     let text = std::fs::read_to_string(workspace().join("deploy/monitoring/dashboard.json"));
     let dashboard: Value = serde_json::from_str(&text.expect("it is there")).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("its panels").iter();
@@ -105,48 +105,50 @@ fn of_dashboard() -> Vec<String> {
 }
 
 #[test]
-fn prometheus_finds_and_scrapes_all_nodes_with_the_configuration_that_is_shipped() {
-    let Some(prometheus) = program("prometheus") else { return };
+fn bundled_prometheus_config_scrapes_all_nodes() {
+    let Some(prometheus) = find_tool("prometheus") else { return };
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 0.0.0.0:9323";
     let cluster = Cluster::with_flags(1, 1, flags);
-    let folder = TempDir::new().expect("a folder");
+    let dir = TempDir::new().expect("a folder");
     let create = "swarmctl client create --role viewer --output client prometheus";
     let mut create = cluster.shell_command("m1", create);
-    Outcome::of(create.current_dir(folder.path())).ok();
-    let shipped = workspace().join("deploy/monitoring");
-    let config = std::fs::read_to_string(shipped.join("prometheus.yml")).expect("it is there");
-    assert!(config.contains(EXAMPLE));
-    let config = config.replace(EXAMPLE, &cluster.address("m1")).replace("15s", "1s");
-    std::fs::write(folder.path().join("prometheus.yml"), config).expect("writable");
-    std::fs::copy(shipped.join("rules.yml"), folder.path().join("rules.yml")).expect("the rules");
+    Outcome::run(create.current_dir(dir.path())).ok();
+    let bundled = workspace().join("deploy/monitoring");
+    let config = std::fs::read_to_string(bundled.join("prometheus.yml")).expect("it is there");
+    assert!(config.contains(EXAMPLE_HOST));
+    let config = config.replace(EXAMPLE_HOST, &cluster.address("m1")).replace("15s", "1s");
+    std::fs::write(dir.path().join("prometheus.yml"), config).expect("writable");
+    std::fs::copy(bundled.join("rules.yml"), dir.path().join("rules.yml")).expect("the rules");
     let mut command = Command::new(prometheus);
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
-    command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS}"));
-    command.current_dir(folder.path());
-    let running = cluster.lab().in_network("m1", || Running::start(&mut command));
+    command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS_PORT}"));
+    command.current_dir(dir.path());
+    let running = cluster.lab().in_network("m1", || BackgroundProcess::start(&mut command));
     let _running = running.expect("m1 is up");
-    eventually("both nodes are scraped", || match ask(&cluster, "count(swarm_node_info)")? {
-        count if count == "2" => Ok(()),
-        count => Err(count),
+    eventually("both nodes are scraped", || {
+        match query_value(&cluster, "count(swarm_node_info)")? {
+            count if count == "2" => Ok(()),
+            count => Err(count),
+        }
     });
-    assert_eq!(ask(&cluster, "max(swarm_raft_leader)").as_deref(), Ok("1"));
-    let queries = of_dashboard();
+    assert_eq!(query_value(&cluster, "max(swarm_raft_leader)").as_deref(), Ok("1"));
+    let queries = dashboard_queries();
     assert!(queries.len() > 20, "{queries:?}");
-    for words in queries {
-        let answer = query(&cluster, &words).expect("an answer");
-        assert_eq!(answer["status"], "success", "{words}: {answer}");
+    for expr in queries {
+        let response = query(&cluster, &expr).expect("an answer");
+        assert_eq!(response["status"], "success", "{expr}: {response}");
     }
     // Whoever shows neither a certificate nor a token gets nothing.
     cluster.ctl("m1", &["client", "rm", "prometheus"]).ok();
-    eventually("a removed client is refused", || match ask(&cluster, "max(up)")? {
+    eventually("a removed client is refused", || match query_value(&cluster, "max(up)")? {
         up if up == "0" => Ok(()),
         up => Err(up),
     });
 }
 
 #[test]
-fn the_alerts_that_are_shipped_fire_when_they_should() {
-    let Some(promtool) = program("promtool") else { return };
+fn bundled_alert_rules_pass_promtool() {
+    let Some(promtool) = find_tool("promtool") else { return };
     for line in [
         "check config --syntax-only prometheus.yml",
         "check rules rules.yml",
@@ -154,7 +156,7 @@ fn the_alerts_that_are_shipped_fire_when_they_should() {
     ] {
         let mut command = Command::new(&promtool);
         command.args(line.split(' ')).current_dir(workspace().join("deploy/monitoring"));
-        Outcome::of(&mut command).ok();
+        Outcome::run(&mut command).ok();
     }
 }
 
@@ -177,13 +179,13 @@ fn next_spans(listener: &TcpListener) -> io::Result<Vec<u8>> {
 }
 
 /// The ids of all traces in what was sent: 16 bytes as the first field of each span, before the 8 bytes of its own id.
-fn traces(sent: &[u8]) -> BTreeSet<&[u8]> {
-    let spans = sent.windows(20).filter(|bytes| bytes.starts_with(&[0x0a, 16]));
+fn trace_ids(payload: &[u8]) -> BTreeSet<&[u8]> {
+    let spans = payload.windows(20).filter(|bytes| bytes.starts_with(&[0x0a, 16]));
     spans.filter(|bytes| bytes.ends_with(&[0x12, 8])).map(|bytes| &bytes[2..18]).collect()
 }
 
 #[test]
-fn one_trace_leads_from_a_new_service_to_its_running_task_on_another_node() {
+fn trace_spans_service_creation_and_remote_task_start() {
     let cluster = Cluster::with_flags(1, 1, "--otlp http://127.0.0.1:4318");
     let listen = |node| {
         let listener = cluster.lab().in_network(node, || TcpListener::bind(COLLECTOR));
@@ -192,18 +194,18 @@ fn one_trace_leads_from_a_new_service_to_its_running_task_on_another_node() {
         listener
     };
     let listeners = ["m1", "w1"].map(listen);
-    cluster.sleepers("web", "--constraint node.role==worker");
+    cluster.create_idle("web", "--constraint node.role==worker");
     let expected: [&[&str]; 2] = [&["service create", "task"], &["preparing", "starting"]];
-    let sent = listeners.iter().zip(expected).map(|(listener, names)| {
-        let mut sent = Vec::new();
+    let payloads = listeners.iter().zip(expected).map(|(listener, names)| {
+        let mut payload = Vec::new();
         eventually(&format!("{names:?} are told"), || {
-            sent.extend(next_spans(listener).map_err(|error| error.to_string())?);
-            let text = String::from_utf8_lossy(&sent);
+            payload.extend(next_spans(listener).map_err(|error| error.to_string())?);
+            let text = String::from_utf8_lossy(&payload);
             if names.iter().all(|name| text.contains(name)) { Ok(()) } else { Err(text.into()) }
         });
-        sent
+        payload
     });
-    let [of_manager, of_worker] = sent.collect::<Vec<_>>().try_into().expect("two nodes");
-    assert_eq!(traces(&of_manager).len(), 1);
-    assert_eq!(traces(&of_manager), traces(&of_worker));
+    let [manager_spans, worker_spans] = payloads.collect::<Vec<_>>().try_into().expect("two nodes");
+    assert_eq!(trace_ids(&manager_spans).len(), 1);
+    assert_eq!(trace_ids(&manager_spans), trace_ids(&worker_spans));
 }

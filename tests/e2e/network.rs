@@ -13,19 +13,19 @@ pub fn page(from: &Container, address: &str) -> Result<String, String> {
 }
 
 /// A cluster of a manager and a worker with the network `net`, a web service on the worker, and idle tasks on the manager.
-fn pair() -> Cluster {
+fn client_server_cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.web("web", "--network net --constraint node.hostname==w1");
-    cluster.sleepers("client", "--network net --constraint node.hostname==m1");
+    cluster.create_web("web", "--network net --constraint node.hostname==w1");
+    cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
     cluster
 }
 
 #[test]
-fn a_container_reaches_one_on_another_node_and_large_bodies_pass_both_ways() {
-    let cluster = pair();
+fn large_payloads_round_trip_across_nodes() {
+    let cluster = client_server_cluster();
     let (client, web) = (cluster.container("client", "m1"), cluster.container("web", "w1"));
     let hostname = web.run("hostname").ok();
     eventually("the page comes from the other node", || page(&client, &web.address()));
@@ -41,26 +41,26 @@ fn a_container_reaches_one_on_another_node_and_large_bodies_pass_both_ways() {
     let target = format!("{}:9000", web.address());
     let mut stream = client.in_network(|| TcpStream::connect(target)).unwrap();
     let sent: Vec<u8> = (0..1_u32 << 20).map(|n| n.wrapping_mul(31).to_le_bytes()[1]).collect();
-    let (mut back, whole) = (stream.try_clone().unwrap(), sent.clone());
-    let writer = std::thread::spawn(move || stream.write_all(&whole).unwrap());
+    let (mut reader, payload) = (stream.try_clone().unwrap(), sent.clone());
+    let writer = std::thread::spawn(move || stream.write_all(&payload).unwrap());
     let mut received = vec![0; sent.len()];
-    back.read_exact(&mut received).unwrap();
+    reader.read_exact(&mut received).unwrap();
     writer.join().unwrap();
     assert!(received == sent, "the same bytes come back");
     assert_eq!(echo.join().unwrap().ip().to_string(), client.address(), "the client's own address");
 }
 
 #[test]
-fn the_virtual_address_is_balanced_over_all_tasks_on_all_nodes() {
+fn vip_balances_across_tasks_on_all_nodes() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.web("web", "--network net --replicas 4");
-    cluster.sleepers("client", "--network net --mode global");
+    cluster.create_web("web", "--network net --replicas 4");
+    cluster.create_idle("client", "--network net --mode global");
     cluster.wait_running("m1", "web", 4);
     cluster.wait_running("m1", "client", 2);
     let names: BTreeSet<String> =
-        cluster.containers_of("web").iter().map(|c| c.run("hostname").ok()).collect();
-    assert_eq!(cluster.hosts_of("m1", "web"), ["m1", "m1", "w1", "w1"]);
+        cluster.service_containers("web").iter().map(|c| c.run("hostname").ok()).collect();
+    assert_eq!(cluster.task_hosts("m1", "web"), ["m1", "m1", "w1", "w1"]);
     for node in ["m1", "w1"] {
         let client = cluster.container("client", node);
         let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
@@ -79,42 +79,43 @@ fn the_virtual_address_is_balanced_over_all_tasks_on_all_nodes() {
 }
 
 #[test]
-fn datagrams_to_the_virtual_address_reach_a_task_and_the_answer_returns() {
-    let cluster = pair();
+fn udp_round_trips_through_vip() {
+    let cluster = client_server_cluster();
     let (client, web) = (cluster.container("client", "m1"), cluster.container("web", "w1"));
     let server = web.in_network(|| UdpSocket::bind("0.0.0.0:5000")).unwrap();
-    let asker = client.in_network(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    let client_socket = client.in_network(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
     server.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-    asker.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    client_socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
     let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
-    asker.connect(format!("{virtual_address}:5000")).unwrap();
+    client_socket.connect(format!("{virtual_address}:5000")).unwrap();
     let mut buffer = [0; 16];
     // Datagrams may be lost, so several are sent.
     eventually("an answer comes back", || {
-        asker.send(b"ask").map_err(|e| e.to_string())?;
+        client_socket.send(b"ask").map_err(|e| e.to_string())?;
         let (length, from) = server.recv_from(&mut buffer).map_err(|e| e.to_string())?;
         assert_eq!(from.ip().to_string(), client.address());
         server.send_to(&buffer[..length], from).map_err(|e| e.to_string())?;
         // The socket is connected, so it receives only replies from the virtual address.
-        asker.recv(&mut buffer).map_err(|e| e.to_string())
+        client_socket.recv(&mut buffer).map_err(|e| e.to_string())
     });
     assert_eq!(&buffer[..3], b"ask");
 }
 
 #[test]
-fn networks_are_isolated_from_one_another_and_a_service_can_be_on_several() {
+fn networks_are_isolated_and_services_can_join_several() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create front && swarmctl network create back").ok();
-    cluster.web("front", "--network front --constraint node.hostname==w1");
-    cluster.web("back", "--network back --constraint node.hostname==w1");
-    cluster.sleepers("outer", "--network front --constraint node.hostname==m1");
-    cluster.sleepers("both", "--network front --network back --constraint node.hostname==m1");
+    cluster.create_web("front", "--network front --constraint node.hostname==w1");
+    cluster.create_web("back", "--network back --constraint node.hostname==w1");
+    cluster.create_idle("outer", "--network front --constraint node.hostname==m1");
+    cluster.create_idle("both", "--network front --network back --constraint node.hostname==m1");
     for service in ["front", "back", "outer", "both"] {
         cluster.wait_running("m1", service, 1);
     }
     let (outer, both) = (cluster.container("outer", "m1"), cluster.container("both", "m1"));
-    let (front, back) = (cluster.container("front", "w1"), cluster.container("back", "w1"));
-    for target in [&front, &back] {
+    let (front_server, back_server) =
+        (cluster.container("front", "w1"), cluster.container("back", "w1"));
+    for target in [&front_server, &back_server] {
         eventually("both networks are reached", || page(&both, &target.address()));
     }
     for service in ["front", "back"] {
@@ -122,41 +123,44 @@ fn networks_are_isolated_from_one_another_and_a_service_can_be_on_several() {
         assert!(page(&both, &address).is_ok(), "{service} by its virtual address");
     }
     assert_eq!(both.addresses().len(), 2);
-    eventually("its own network is reached", || page(&outer, &front.address()));
+    eventually("its own network is reached", || page(&outer, &front_server.address()));
     // This is tried on the same node and across nodes, with a server that listens.
-    for target in [back.address(), both.addresses()[1].clone()] {
-        let quick = format!("nc -w 2 {target} 80 </dev/null");
-        assert_ne!(outer.run(&quick).code, Some(0), "{target}");
+    for target in [back_server.address(), both.addresses()[1].clone()] {
+        let probe = format!("nc -w 2 {target} 80 </dev/null");
+        assert_ne!(outer.run(&probe).code, Some(0), "{target}");
     }
     assert!(outer.resolve("back").is_err());
-    assert_ne!(front.run(&format!("nc -w 2 {} 80 </dev/null", back.address())).code, Some(0));
+    assert_ne!(
+        front_server.run(&format!("nc -w 2 {} 80 </dev/null", back_server.address())).code,
+        Some(0)
+    );
 }
 
 #[test]
-fn a_subnet_that_cannot_be_is_refused_and_a_chosen_one_is_kept_to() {
+fn rejects_invalid_subnets_and_uses_configured_subnet() {
     let cluster = Cluster::with_busybox(1, 0);
     let create = |rest: &str| cluster.shell("m1", &format!("swarmctl network create {rest}"));
     create("--subnet 10.77.0.0/24 --gateway 10.77.0.1 mine").ok();
-    let refused = create("--subnet 10.0.0.0/25 other").refused();
-    assert!(refused.contains("overlaps") && refused.contains("network ingress"), "{refused}");
-    let refused = create("mine").refused();
-    assert!(refused.contains("mine already exists"), "{refused}");
-    let refused = create("--subnet 10.78.0.0/24 --gateway 10.79.0.1 other").refused();
-    assert_eq!(refused, "error: no matching subnet for gateway \"10.79.0.1\"");
-    cluster.sleepers("it", "--network mine");
+    let error = create("--subnet 10.0.0.0/25 other").failure();
+    assert!(error.contains("overlaps") && error.contains("network ingress"), "{error}");
+    let error = create("mine").failure();
+    assert!(error.contains("mine already exists"), "{error}");
+    let error = create("--subnet 10.78.0.0/24 --gateway 10.79.0.1 other").failure();
+    assert_eq!(error, "error: no matching subnet for gateway \"10.79.0.1\"");
+    cluster.create_idle("it", "--network mine");
     cluster.wait_running("m1", "it", 1);
     let address = cluster.container("it", "m1").address();
     assert!(address.starts_with("10.77.0."), "{address}");
 }
 
 #[test]
-fn containers_reach_the_world_outside_unless_their_network_is_internal() {
+fn internal_network_blocks_external_traffic() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.shell("m1", "swarmctl network create --internal inner").ok();
-    cluster.sleepers("net", "--network net --constraint node.hostname==w1");
-    cluster.sleepers("none", "--constraint node.hostname==w1");
-    cluster.sleepers("inner", "--network inner --constraint node.hostname==w1");
+    cluster.create_idle("net", "--network net --constraint node.hostname==w1");
+    cluster.create_idle("none", "--constraint node.hostname==w1");
+    cluster.create_idle("inner", "--network inner --constraint node.hostname==w1");
     for service in ["net", "none", "inner"] {
         cluster.wait_running("m1", service, 1);
     }
@@ -171,14 +175,14 @@ fn containers_reach_the_world_outside_unless_their_network_is_internal() {
         assert_eq!(from.ip().to_string(), cluster.address("w1"), "masqueraded: {service}");
     }
     let inner = cluster.container("inner", "w1");
-    let limit = Duration::from_millis(1500);
-    assert!(inner.in_network(|| TcpStream::connect_timeout(&target, limit)).is_err());
+    let timeout = Duration::from_millis(1500);
+    assert!(inner.in_network(|| TcpStream::connect_timeout(&target, timeout)).is_err());
 }
 
 #[test]
-fn a_task_on_the_network_host_has_the_node_s_own() {
+fn host_network_task_shares_node_addresses() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.web("host", "--network host --mode global");
+    cluster.create_web("host", "--network host --mode global");
     cluster.wait_running("m1", "host", 2);
     for node in ["m1", "w1"] {
         let container = cluster.container("host", node);
@@ -189,9 +193,9 @@ fn a_task_on_the_network_host_has_the_node_s_own() {
 }
 
 #[test]
-fn a_network_says_what_it_is_and_is_not_removed_while_it_is_used() {
+fn network_is_created_lazily_and_protected_while_used() {
     let cluster = Cluster::with_busybox(1, 1);
-    let traces = |node: &str| {
+    let artifacts = |node: &str| {
         let line = "ls /run/swarmd/net/net/network; ip -o link show type vxlan";
         cluster.on_host(node, line).stdout
     };
@@ -199,23 +203,23 @@ fn a_network_says_what_it_is_and_is_not_removed_while_it_is_used() {
     let format = "{{.Name}} {{.Driver}} {{.Scope}} {{.Encrypted}} {{.Labels.a}}";
     let line = format!("swarmctl network inspect --format '{format}' net");
     assert_eq!(cluster.shell("m1", &line).ok(), "net overlay swarm true b");
-    let listed = cluster.shell("m1", "swarmctl network ls").ok();
-    assert!(listed.contains("net ") && listed.contains("ingress"), "{listed}");
-    assert!(!traces("m1").contains(&id), "made only where a task needs it");
-    cluster.sleepers("user", "--network net --constraint node.hostname==w1");
+    let output = cluster.shell("m1", "swarmctl network ls").ok();
+    assert!(output.contains("net ") && output.contains("ingress"), "{output}");
+    assert!(!artifacts("m1").contains(&id), "made only where a task needs it");
+    cluster.create_idle("user", "--network net --constraint node.hostname==w1");
     cluster.wait_running("m1", "user", 1);
-    assert!(traces("w1").contains(&id), "{}", traces("w1"));
-    assert!(!traces("m1").contains(&id), "{}", traces("m1"));
-    let refused = cluster.shell("m1", "swarmctl network rm net").refused();
-    assert!(refused.contains("net is in use") && refused.contains("user"), "{refused}");
-    let refused = cluster.shell("m1", "swarmctl network rm host").refused();
-    assert!(refused.contains("host is a pre-defined network"), "{refused}");
+    assert!(artifacts("w1").contains(&id), "{}", artifacts("w1"));
+    assert!(!artifacts("m1").contains(&id), "{}", artifacts("m1"));
+    let error = cluster.shell("m1", "swarmctl network rm net").failure();
+    assert!(error.contains("net is in use") && error.contains("user"), "{error}");
+    let error = cluster.shell("m1", "swarmctl network rm host").failure();
+    assert!(error.contains("host is a pre-defined network"), "{error}");
     cluster.shell("m1", "swarmctl service rm user").ok();
     eventually("the last task takes the network with it", || {
-        let left = traces("w1");
-        if left.contains(&id) { Err(left) } else { Ok(()) }
+        let remaining = artifacts("w1");
+        if remaining.contains(&id) { Err(remaining) } else { Ok(()) }
     });
     assert_eq!(cluster.shell("m1", "swarmctl network rm net").ok(), "net");
-    let refused = cluster.shell("m1", "swarmctl network inspect net").stderr;
-    assert!(refused.contains("network net not found"), "{refused}");
+    let error = cluster.shell("m1", "swarmctl network inspect net").stderr;
+    assert!(error.contains("network net not found"), "{error}");
 }

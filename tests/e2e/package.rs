@@ -13,19 +13,19 @@ impl Root {
     fn new() -> Self {
         let root = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
         let database = root.path().join("var/lib/dpkg");
-        for folder in ["info", "updates", "triggers"] {
-            std::fs::create_dir_all(database.join(folder)).expect("writable");
+        for dir in ["info", "updates", "triggers"] {
+            std::fs::create_dir_all(database.join(dir)).expect("writable");
         }
         std::fs::write(database.join("status"), "").expect("writable");
         Self(root)
     }
 
-    fn dpkg(&self, words: &[&str]) -> String {
+    fn dpkg(&self, args: &[&str]) -> String {
         let mut dpkg = Command::new("dpkg");
         dpkg.arg("--root").arg(self.0.path());
         // The folder has no system in which dpkg could run scripts or check dependencies.
-        dpkg.args(["--force-script-chrootless", "--force-depends"]).args(words);
-        Outcome::of(&mut dpkg).ok()
+        dpkg.args(["--force-script-chrootless", "--force-depends"]).args(args);
+        Outcome::run(&mut dpkg).ok()
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -34,23 +34,23 @@ impl Root {
 }
 
 /// Copies the programs under test without their symbols, which would take long to compress.
-fn stripped(folder: &Path) {
+fn copy_stripped(dir: &Path) {
     for name in
-        ["swarmctl", "swarmd", "swarmd-names", "swarmd-shim", "swarmd-sockets", "swarmd-tunnel"]
+        ["swarmctl", "swarmd", "swarmd-dns", "swarmd-shim", "swarmd-sockets", "swarmd-wireguard"]
     {
         let mut strip = Command::new("strip");
-        Outcome::of(strip.arg("-o").arg(folder.join(name)).arg(binary(name))).ok();
+        Outcome::run(strip.arg("-o").arg(dir.join(name)).arg(binary(name))).ok();
     }
 }
 
 #[test]
-fn a_package_is_installed_replaced_beneath_running_containers_and_removed() {
-    let made = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
-    stripped(made.path());
+fn package_upgrade_and_removal_keep_containers_running() {
+    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
+    copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
-    package.args(["package", "--version", "1.2.3", "--programs"]).arg(made.path());
-    Outcome::of(package.arg("--output").arg(made.path().join("out"))).ok();
-    let files = std::fs::read_dir(made.path().join("out")).expect("packages").flatten();
+    package.args(["package", "--version", "1.2.3", "--programs"]).arg(staging.path());
+    Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
+    let files = std::fs::read_dir(staging.path().join("out")).expect("packages").flatten();
     let deb =
         files.map(|file| file.path()).find(|path| path.extension().is_some_and(|e| e == "deb"));
     let deb = deb.expect("a Debian package").display().to_string();
@@ -62,36 +62,37 @@ fn a_package_is_installed_replaced_beneath_running_containers_and_removed() {
     assert!(host.path("usr/share/man/man1/swarmctl-service-create.1").exists());
     assert!(host.path("usr/share/bash-completion/completions/swarmctl").exists());
 
-    let cluster = Cluster::of_programs(1, 0, &host.path("usr/bin"));
+    let cluster = Cluster::with_binaries(1, 0, &host.path("usr/bin"));
     cluster.create("m1", &["--name", "s", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 1);
     let shims = cluster.shims();
     host.dpkg(&["--install", &deb]);
-    cluster.lab_verb("kill", &["m1"]).ok();
-    cluster.lab_verb("start", &["m1"]).ok();
+    cluster.lab_command("kill", &["m1"]).ok();
+    cluster.lab_command("start", &["m1"]).ok();
     eventually("the new daemon has found the task", || {
-        let listed = cluster.ctl("m1", &["service", "ls", "--format", "{{.Replicas}}"]);
-        if listed.stdout.trim() == "1/1" { Ok(()) } else { Err(format!("{listed:?}")) }
+        let output = cluster.ctl("m1", &["service", "ls", "--format", "{{.Replicas}}"]);
+        if output.stdout.trim() == "1/1" { Ok(()) } else { Err(format!("{output:?}")) }
     });
     assert_eq!(cluster.shims(), shims, "the container is the same");
 
     std::fs::create_dir_all(host.path("var/lib/swarmd")).expect("writable");
-    let said = host.dpkg(&["--remove", "swarmd"]);
-    assert!(said.contains("containers go on running"), "{said}");
+    let output = host.dpkg(&["--remove", "swarmd"]);
+    assert!(output.contains("containers go on running"), "{output}");
     assert!(!host.path("usr/bin/swarmd").exists() && host.path("var/lib/swarmd").exists());
     assert_eq!(cluster.shims(), shims, "the container goes on");
 }
 
 #[test]
-fn the_archive_installs_itself_below_any_prefix() {
-    let made = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
-    stripped(made.path());
+fn archive_installs_under_custom_prefix() {
+    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
+    copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
-    package.args(["package", "--version", "1.2.3", "--programs"]).arg(made.path());
-    Outcome::of(package.arg("--output").arg(made.path().join("out"))).ok();
+    package.args(["package", "--version", "1.2.3", "--programs"]).arg(staging.path());
+    Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
     let script = "tar -xzf out/swarm-1.2.3-$(uname -m).tar.gz \
          && DESTDIR=$PWD/host PREFIX=/opt/swarm swarm-1.2.3-*/install.sh \
          && host/opt/swarm/bin/swarmctl --version && cat host/etc/systemd/system/swarmd.service";
-    let said = Outcome::of(Command::new("sh").args(["-c", script]).current_dir(made.path())).ok();
-    assert!(said.contains("ExecStart=/opt/swarm/bin/swarmd"), "{said}");
+    let output =
+        Outcome::run(Command::new("sh").args(["-c", script]).current_dir(staging.path())).ok();
+    assert!(output.contains("ExecStart=/opt/swarm/bin/swarmd"), "{output}");
 }

@@ -5,51 +5,51 @@ use std::collections::BTreeSet;
 use support::{Cluster, eventually};
 
 #[test]
-fn what_a_rehearsal_shows_is_what_happens_and_the_rehearsal_itself_does_nothing() {
+fn dry_run_predicts_placement_without_side_effects() {
     let cluster = Cluster::with_busybox(1, 2);
-    let create = |more: &str| {
+    let create = |extra: &str| {
         let line = format!(
-            "swarmctl service create -q --name web --replicas 3 --replicas-max-per-node 1 {more} \
+            "swarmctl service create -q --name web --replicas 3 --replicas-max-per-node 1 {extra} \
              busybox sleep 1000"
         );
         cluster.shell("m1", &line).ok()
     };
-    let shown = create("--dry-run");
-    assert!(shown.contains("3 tasks would be started. Nothing was changed."), "{shown}");
+    let output = create("--dry-run");
+    assert!(output.contains("3 tasks would be started. Nothing was changed."), "{output}");
     assert_eq!(cluster.shell("m1", "swarmctl service ls -q").ok(), "");
     create("");
     let placed: BTreeSet<String> =
         cluster.tasks("m1", "web").into_iter().map(|t| format!("{} {}", t.name, t.node)).collect();
     for task in &placed {
         let (name, node) = task.split_once(' ').unwrap();
-        let line = shown.lines().find(|line| line.starts_with(name)).unwrap();
-        assert_eq!(line.split_whitespace().nth(2), Some(node), "{shown}");
+        let line = output.lines().find(|line| line.starts_with(name)).unwrap();
+        assert_eq!(line.split_whitespace().nth(2), Some(node), "{output}");
     }
-    let lost = cluster.shell("m1", "swarmctl what-if node-down w1").ok();
-    let why = "no suitable node (max replicas per node limit exceed on 2 nodes; 1 node not \
+    let what_if = cluster.shell("m1", "swarmctl what-if node-down w1").ok();
+    let reason = "no suitable node (max replicas per node limit exceed on 2 nodes; 1 node not \
                available for new tasks)";
-    assert!(lost.contains(why), "{lost}");
+    assert!(what_if.contains(reason), "{what_if}");
     assert_eq!(cluster.running("m1", "web").len(), 3);
-    let explained = cluster.shell("m1", "swarmctl explain web").ok();
-    assert!(explained.starts_with("3 tasks run\n"), "{explained}");
+    let explanation = cluster.shell("m1", "swarmctl explain web").ok();
+    assert!(explanation.starts_with("3 tasks run\n"), "{explanation}");
     let full = "No: it has as many tasks of the service as one node may have (1)";
-    assert_eq!(explained.matches(full).count(), 3, "{explained}");
-    let nobody = cluster.shell("m1", "swarmctl explain nobody");
+    assert_eq!(explanation.matches(full).count(), 3, "{explanation}");
+    let unknown = cluster.shell("m1", "swarmctl explain nobody");
     assert_eq!(
-        (nobody.code, nobody.stderr.as_str()),
+        (unknown.code, unknown.stderr.as_str()),
         (Some(1), "error: no such task or service: nobody\n")
     );
 }
 
 #[test]
-fn a_node_that_comes_back_gets_its_share_without_a_task_less_meanwhile() {
+fn rebalance_moves_tasks_without_losing_capacity() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl node update --availability drain w1").ok();
-    cluster.sleepers("web", "--replicas 4");
+    cluster.create_idle("web", "--replicas 4");
     cluster.wait_running("m1", "web", 4);
     cluster.shell("m1", "swarmctl node update --availability active w1").ok();
-    let shown = cluster.shell("m1", "swarmctl rebalance --dry-run").ok();
-    assert!(shown.ends_with("2 tasks would move. Nothing was changed."), "{shown}");
+    let output = cluster.shell("m1", "swarmctl rebalance --dry-run").ok();
+    assert!(output.ends_with("2 tasks would move. Nothing was changed."), "{output}");
     cluster.shell("m1", "swarmctl rebalance").ok();
     eventually("half of the tasks have moved", || {
         let nodes: Vec<String> =
@@ -60,8 +60,8 @@ fn a_node_that_comes_back_gets_its_share_without_a_task_less_meanwhile() {
             _ => Err(format!("{nodes:?}")),
         }
     });
-    let shown = cluster.shell("m1", "swarmctl rebalance").ok();
-    assert!(shown.starts_with("No move would make the nodes more equal"), "{shown}");
+    let output = cluster.shell("m1", "swarmctl rebalance").ok();
+    assert!(output.starts_with("No move would make the nodes more equal"), "{output}");
     let moved = cluster.shell("m1", "swarmctl service ps --no-trunc web").ok();
     assert_eq!(
         moved.matches("rebalanced: 4 tasks of the service are on m1, 0 on w1").count(),

@@ -1,31 +1,33 @@
 //! Images for several platforms: built, named, pushed and pulled as one.
 
 use serde_json::Value;
-use support::{Cluster, program};
+use support::{Cluster, find_tool};
 use tempfile::TempDir;
 
 /// The architectures that an index lists.
 fn architectures(index: &str) -> Vec<String> {
     let index: Value = serde_json::from_str(index).expect(index);
-    let listed = index["manifests"].as_array().expect("an index").iter();
-    listed.map(|it| it["platform"]["architecture"].as_str().expect("one").to_owned()).collect()
+    let manifests = index["manifests"].as_array().expect("an index").iter();
+    manifests
+        .map(|manifest| manifest["platform"]["architecture"].as_str().expect("one").to_owned())
+        .collect()
 }
 
 #[test]
-fn an_image_for_two_platforms_is_built_and_stored_in_the_registry_as_an_index() {
-    if program("docker-registry").is_none() {
+fn multi_platform_build_pushes_image_index() {
+    if find_tool("docker-registry").is_none() {
         return;
     }
     let cluster = Cluster::with_busybox(2, 0);
     cluster.ctl("m1", &["registry", "create"]).ok();
-    let folder = TempDir::new().expect("a folder");
-    let path = folder.path().display().to_string();
-    let write = |text: &str| std::fs::write(folder.path().join("Dockerfile"), text).unwrap();
+    let dir = TempDir::new().expect("a folder");
+    let path = dir.path().display().to_string();
+    let write = |text: &str| std::fs::write(dir.path().join("Dockerfile"), text).unwrap();
     write("FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /\nLABEL for=$TARGETARCH\n");
     let both = "linux/amd64,linux/arm64";
     let build = ["build", "--push", "--platform", both, "-t", "tools/files:1", &path];
-    let told = cluster.ctl("m1", &build).ok();
-    assert!(told.contains("Building for linux/arm64 on this node"), "{told}");
+    let output = cluster.ctl("m1", &build).ok();
+    assert!(output.contains("Building for linux/arm64 on this node"), "{output}");
 
     let image = "localhost:5000/tools/files:1";
     let inspect = |node: &str, name: &str| cluster.ctl(node, &["manifest", "inspect", name]).ok();
@@ -43,23 +45,23 @@ fn an_image_for_two_platforms_is_built_and_stored_in_the_registry_as_an_index() 
 
     let create = ["manifest", "create", "localhost:5000/all:1", "busybox", image];
     cluster.ctl("m1", &create).ok();
-    let said = ["--arch", "arm", "--variant", "v7", "localhost:5000/all:1", "busybox"];
-    cluster.ctl("m1", &[&["manifest", "annotate"][..], &said].concat()).ok();
+    let annotate_args = ["--arch", "arm", "--variant", "v7", "localhost:5000/all:1", "busybox"];
+    cluster.ctl("m1", &[&["manifest", "annotate"][..], &annotate_args].concat()).ok();
     let pushed = cluster.ctl("m1", &["manifest", "push", "--purge", "localhost:5000/all:1"]).ok();
     assert!(pushed.contains("digest: sha256:"), "{pushed}");
-    let mut listed = architectures(&inspect("m1", "localhost:5000/all:1"));
-    listed.sort();
-    assert_eq!(listed, ["amd64", "arm"]);
+    let mut actual = architectures(&inspect("m1", "localhost:5000/all:1"));
+    actual.sort();
+    assert_eq!(actual, ["amd64", "arm"]);
 }
 
 #[test]
-fn commands_for_another_platform_are_refused_with_what_is_missing_unless_it_is_emulated() {
+fn foreign_platform_run_step_requires_emulator() {
     let cluster = Cluster::with_busybox(1, 0);
-    let folder = TempDir::new().expect("a folder");
-    let path = folder.path().display().to_string();
-    std::fs::write(folder.path().join("Dockerfile"), "FROM scratch\nRUN [\"/x\"]\n").unwrap();
+    let dir = TempDir::new().expect("a folder");
+    let path = dir.path().display().to_string();
+    std::fs::write(dir.path().join("Dockerfile"), "FROM scratch\nRUN [\"/x\"]\n").unwrap();
     // Nobody has an emulator for it.
-    let refused = cluster.ctl("m1", &["build", "--platform", "linux/none", &path]).refused();
-    assert!(refused.contains("cannot run commands for linux/none"), "{refused}");
-    assert!(refused.contains("qemu-user-static"), "{refused}");
+    let error = cluster.ctl("m1", &["build", "--platform", "linux/none", &path]).failure();
+    assert!(error.contains("cannot run commands for linux/none"), "{error}");
+    assert!(error.contains("qemu-user-static"), "{error}");
 }

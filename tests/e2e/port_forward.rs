@@ -7,9 +7,9 @@ use std::process::{Child, Stdio};
 use support::{Cluster, eventually, get};
 
 /// Connections that are open at the same time.
-const MANY: usize = 40;
+const CONNECTIONS: usize = 40;
 /// Bytes that each of them carries there and back.
-const BYTES: usize = 200_000;
+const PAYLOAD_SIZE: usize = 200_000;
 
 /// A command that goes on until this is dropped, and the port of this machine that it has said first.
 struct Forward {
@@ -18,21 +18,21 @@ struct Forward {
 }
 
 impl Forward {
-    fn to(cluster: &Cluster, target: &str, port: u16) -> Self {
+    fn start(cluster: &Cluster, target: &str, port: u16) -> Self {
         let ports = format!("0:{port}");
         let mut command = cluster.ctl_command("m1", &["port-forward", target, &ports]);
         let command = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut command = command.expect("swarmctl starts");
-        let mut said = String::new();
+        let mut line = String::new();
         let stdout = command.stdout.as_mut().expect("piped");
-        BufReader::new(stdout).read_line(&mut said).expect("a line");
-        let address = said.split(' ').next().unwrap_or_default();
+        BufReader::new(stdout).read_line(&mut line).expect("a line");
+        let address = line.split(' ').next().unwrap_or_default();
         let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
-        Self { port: port.unwrap_or_else(|| panic!("{said:?}")), command }
+        Self { port: port.unwrap_or_else(|| panic!("{line:?}")), command }
     }
 
     /// The hostname of the container that answers.
-    fn ask(&self) -> Result<String, String> {
+    fn hostname(&self) -> Result<String, String> {
         get("127.0.0.1", self.port)
     }
 }
@@ -45,74 +45,82 @@ impl Drop for Forward {
 }
 
 #[test]
-fn a_port_of_this_machine_leads_to_a_task_and_to_the_next_one_when_that_is_gone() {
+fn forwards_to_task_and_fails_over() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.web("web", "--replicas 2 --constraint node.hostname==w1");
+    cluster.create_web("web", "--replicas 2 --constraint node.hostname==w1");
     cluster.wait_running("m1", "web", 2);
-    let (service, second) = (Forward::to(&cluster, "web", 80), Forward::to(&cluster, "web.2", 80));
-    let first = eventually("the service answers", || service.ask());
-    let other = eventually("its second task answers", || second.ask());
+    let (service, second) =
+        (Forward::start(&cluster, "web", 80), Forward::start(&cluster, "web.2", 80));
+    let first = eventually("the service answers", || service.hostname());
+    let other = eventually("its second task answers", || second.hostname());
     assert_ne!(first, other);
-    assert_eq!(service.ask(), Ok(first.clone()), "it stays with a task");
+    assert_eq!(service.hostname(), Ok(first.clone()), "it stays with a task");
     cluster.ctl("m1", &["kill", "web.1"]).ok();
-    eventually("another task answers", || match service.ask() {
-        Ok(answer) if answer != first => Ok(()),
-        answer => Err(format!("{answer:?}")),
+    eventually("another task answers", || match service.hostname() {
+        Ok(response) if response != first => Ok(()),
+        response => Err(format!("{response:?}")),
     });
     eventually("it is known who got in", || {
-        let told = cluster.ctl("m1", &["audit"]).ok();
-        if told.contains("port_forward") { Ok(()) } else { Err(told) }
+        let events = cluster.ctl("m1", &["audit"]).ok();
+        if events.contains("port_forward") { Ok(()) } else { Err(events) }
     });
 
-    let mut closed = Forward::to(&cluster, "web", 81);
-    closed.ask().expect_err("nothing listens there");
-    let mut said = String::new();
+    let mut closed = Forward::start(&cluster, "web", 81);
+    closed.hostname().expect_err("nothing listens there");
+    let mut line = String::new();
     let stderr = closed.command.stderr.as_mut().expect("piped");
-    BufReader::new(stderr).read_line(&mut said).expect("a line");
-    assert!(said.starts_with("error: nothing answers on port 81 of container web."), "{said}");
+    BufReader::new(stderr).read_line(&mut line).expect("a line");
+    assert!(line.starts_with("error: nothing answers on port 81 of container web."), "{line}");
 
-    let refused =
-        |words: &[&str]| cluster.ctl("m1", &[&["port-forward"], words].concat()).refused();
-    assert!(refused(&["nothere", "80"]).contains("no such container, task or service: nothere"));
-    assert!(refused(&["web", "http"]).contains("want a port such as 80"));
-    let taken = refused(&["web", &format!("{}:80", service.port)]);
-    assert!(taken.contains("cannot listen on 127.0.0.1:"), "{taken}");
+    let expect_error =
+        |args: &[&str]| cluster.ctl("m1", &[&["port-forward"], args].concat()).failure();
+    assert!(
+        expect_error(&["nothere", "80"]).contains("no such container, task or service: nothere")
+    );
+    assert!(expect_error(&["web", "http"]).contains("want a port such as 80"));
+    let error = expect_error(&["web", &format!("{}:80", service.port)]);
+    assert!(error.contains("cannot listen on 127.0.0.1:"), "{error}");
     cluster.ctl("m1", &["service", "scale", "-d", "web=0"]).ok();
     cluster.wait_running("m1", "web", 0);
-    assert!(refused(&["web", "80"]).contains("no task of service web runs"));
+    assert!(expect_error(&["web", "80"]).contains("no task of service web runs"));
 }
 
 #[test]
-fn many_connections_are_carried_whole_and_each_side_may_end_first() {
+fn forwards_concurrent_connections_with_half_close() {
     let cluster = Cluster::with_busybox(1, 1);
     let flags = ["--name", "echo", "--constraint", "node.hostname==w1", "busybox"];
     // Each connection has a `cat` of its own, which ends with its input.
     cluster.create("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());
     cluster.wait_running("m1", "echo", 1);
-    let forward = Forward::to(&cluster, "echo", 7);
+    let forward = Forward::start(&cluster, "echo", 7);
     let send = |byte: u8| -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect(("127.0.0.1", forward.port))?;
-        let mut sending = stream.try_clone()?;
-        let typing = std::thread::spawn(move || {
-            sending.write_all(&vec![byte; BYTES])?;
-            sending.shutdown(Shutdown::Write)
+        let mut write_half = stream.try_clone()?;
+        let writer = std::thread::spawn(move || {
+            write_half.write_all(&vec![byte; PAYLOAD_SIZE])?;
+            write_half.shutdown(Shutdown::Write)
         });
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer)?;
-        typing.join().expect("no panic")?;
-        Ok(answer)
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        writer.join().expect("no panic")?;
+        Ok(response)
     };
     eventually("it listens", || match send(b'x') {
-        Ok(answer) if answer.len() == BYTES => Ok(()),
-        answer => Err(format!("{:?}", answer.map(|bytes| bytes.len()))),
+        Ok(response) if response.len() == PAYLOAD_SIZE => Ok(()),
+        response => Err(format!("{:?}", response.map(|bytes| bytes.len()))),
     });
     std::thread::scope(|scope| {
-        let all = (0..MANY).map(|number| scope.spawn(move || (number, send(number as u8))));
-        for one in all.collect::<Vec<_>>() {
-            let (number, answer) = one.join().expect("no panic");
-            let answer = answer.expect("an answer");
-            let is_own = answer.iter().all(|byte| usize::from(*byte) == number);
-            assert!(is_own && answer.len() == BYTES, "{number}: {} bytes", answer.len());
+        let handles =
+            (0..CONNECTIONS).map(|number| scope.spawn(move || (number, send(number as u8))));
+        for handle in handles.collect::<Vec<_>>() {
+            let (number, response) = handle.join().expect("no panic");
+            let response = response.expect("an answer");
+            let is_intact = response.iter().all(|byte| usize::from(*byte) == number);
+            assert!(
+                is_intact && response.len() == PAYLOAD_SIZE,
+                "{number}: {} bytes",
+                response.len()
+            );
         }
     });
 }

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 use support::docker::Docker;
-use support::{Cluster, Guarded, Outcome, Registry, busybox};
+use support::{AuthRegistry, Cluster, Outcome, Registry, busybox};
 
 const PASSWORD: &str = "pass";
 
@@ -22,34 +22,34 @@ fn ctl(cluster: &Cluster, home: &Path, args: &[&str], input: &str) -> Outcome {
 }
 
 /// Makes all nodes trust the registry's certificate.
-fn trust(certificates: &Path, guarded: &Guarded) {
-    let dir = certificates.join(&guarded.registry);
+fn trust(certificates: &Path, secured: &AuthRegistry) {
+    let dir = certificates.join(&secured.registry);
     std::fs::create_dir_all(&dir).expect("a folder");
-    std::fs::write(dir.join("own.crt"), &guarded.certificate_pem).expect("writable");
+    std::fs::write(dir.join("own.crt"), &secured.certificate_pem).expect("writable");
 }
 
 #[test]
-fn private_images_run_on_every_node_with_a_login_that_nobody_gets_to_see() {
+fn private_images_run_everywhere_without_exposing_credentials() {
     let certificates = tempfile::tempdir().expect("a folder");
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 2, &flags);
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
-    let guarded = registry.guarded();
+    let secured = registry.with_auth();
     registry.push(&busybox(), "team/app", "1");
-    let image = format!("{}/team/app:1", guarded.registry);
+    let image = format!("{}/team/app:1", secured.registry);
     let home = tempfile::tempdir().expect("a folder");
     let home = home.path();
-    let login = ["login", "-u", "user", "--password-stdin", &guarded.registry];
+    let login = ["login", "-u", "user", "--password-stdin", &secured.registry];
 
-    let refused = ctl(&cluster, home, &login, PASSWORD).refused();
-    let file = certificates.path().join(&guarded.registry).join("ca.crt");
-    let (registry_name, file) = (&guarded.registry, file.display());
-    let fault = format!("the certificate of {registry_name} is self-signed");
-    let remedy = format!("put it, or that of its authority, into {file}, or start swarmd with");
-    assert!(refused.contains(&fault) && refused.contains(&remedy), "{refused}");
-    trust(certificates.path(), &guarded);
-    let refused = ctl(&cluster, home, &login, "wrong").refused();
-    assert!(refused.contains("refuses the user name or password"), "{refused}");
+    let error = ctl(&cluster, home, &login, PASSWORD).failure();
+    let file = certificates.path().join(&secured.registry).join("ca.crt");
+    let (registry_name, file) = (&secured.registry, file.display());
+    let cause = format!("the certificate of {registry_name} is self-signed");
+    let hint = format!("put it, or that of its authority, into {file}, or start swarmd with");
+    assert!(error.contains(&cause) && error.contains(&hint), "{error}");
+    trust(certificates.path(), &secured);
+    let error = ctl(&cluster, home, &login, "wrong").failure();
+    assert!(error.contains("refuses the user name or password"), "{error}");
     assert!(!home.join("config.json").exists(), "a refused login is not kept");
 
     // Without a login, the error of the task says so.
@@ -60,9 +60,9 @@ fn private_images_run_on_every_node_with_a_login_that_nobody_gets_to_see() {
 
     assert_eq!(ctl(&cluster, home, &login, PASSWORD).ok(), "Login Succeeded");
     for (password, status) in [("wrong", 401), (PASSWORD, 200)] {
-        let docker = Docker::at(&cluster.docker_socket("m1"));
+        let docker = Docker::new(&cluster.docker_socket("m1"));
         let login = json!({
-            "username": "user", "password": password, "serveraddress": guarded.registry,
+            "username": "user", "password": password, "serveraddress": secured.registry,
         });
         assert_eq!(docker.post("/auth", &login).expect("an answer").status, status);
     }
@@ -74,11 +74,11 @@ fn private_images_run_on_every_node_with_a_login_that_nobody_gets_to_see() {
     cluster.wait_running("m1", "app", 3);
 
     for args in [&["service", "inspect", "app"][..], &["service", "ps", "--no-trunc", "app"]] {
-        let shown = cluster.ctl("m1", args).ok();
-        assert!(!shown.contains(&format!("\"{PASSWORD}\"")), "{shown}");
+        let output = cluster.ctl("m1", args).ok();
+        assert!(!output.contains(&format!("\"{PASSWORD}\"")), "{output}");
     }
-    ctl(&cluster, home, &["logout", &guarded.registry], "").ok();
+    ctl(&cluster, home, &["logout", &secured.registry], "").ok();
     ctl(&cluster, home, &["image", "rm", "--force", &image], "");
-    let refused = ctl(&cluster, home, &["image", "pull", &image], "").refused();
-    assert!(refused.contains("not authorized"), "{refused}");
+    let error = ctl(&cluster, home, &["image", "pull", &image], "").failure();
+    assert!(error.contains("not authorized"), "{error}");
 }

@@ -26,13 +26,13 @@ impl Fixture {
             socket.display()
         );
         let cluster = Cluster::with_flags(1, 0, &flags);
-        let admin = Docker::at(&cluster.docker_socket("m1"));
-        Self { cluster, admin, read_only: Docker::at(&socket), home }
+        let admin = Docker::new(&cluster.docker_socket("m1"));
+        Self { cluster, admin, read_only: Docker::new(&socket), home }
     }
 
     /// Runs a shell command as root on the manager.
     fn shell(&self, line: &str) -> Outcome {
-        Outcome::of(self.cluster.shell_command("m1", line).current_dir(self.home.path()))
+        Outcome::run(self.cluster.shell_command("m1", line).current_dir(self.home.path()))
     }
 
     /// Runs `swarmctl` as a remote client.
@@ -40,7 +40,7 @@ impl Fixture {
         let mut command = Command::new(binary("swarmctl"));
         command.args(line.split(' ')).current_dir(self.home.path());
         command.env("SWARM_CONFIG", self.home.path().join("config")).env("SWARM_CONTEXT", context);
-        Outcome::of(&mut command)
+        Outcome::run(&mut command)
     }
 
     fn create_client(&self, name: &str, flags: &str) {
@@ -60,7 +60,7 @@ fn past_events() -> String {
 }
 
 #[test]
-fn a_secret_build_variable_is_in_no_response_and_no_file() {
+fn build_secret_leaks_into_no_response_or_file() {
     let fixture = Fixture::new();
     let dockerfile = "FROM busybox\nRUN --mount=type=secret,id=k,env=TOKEN \
         test ${#TOKEN} = 13 && touch /ready && until [ -e /done ]; do sleep 0.1; done\n";
@@ -77,16 +77,16 @@ fn a_secret_build_variable_is_in_no_response_and_no_file() {
     });
 
     let inspect = format!("/containers/{id}/json");
-    assert!(!fixture.admin.text(&inspect).unwrap().contains(MARKER));
+    assert!(!fixture.admin.get_raw(&inspect).unwrap().contains(MARKER));
     let directories =
         [fixture.cluster.state_dir("m1"), fixture.cluster.docker_socket("m1").with_file_name("")];
-    let found =
-        Outcome::of(Command::new("grep").args(["-rls", "-Dskip", MARKER]).args(directories));
-    assert_eq!(found.stdout.trim(), "");
+    let matches =
+        Outcome::run(Command::new("grep").args(["-rls", "-Dskip", MARKER]).args(directories));
+    assert_eq!(matches.stdout.trim(), "");
     assert_eq!(fixture.read_only.get(&inspect).unwrap().status, 404);
     for path in ["/containers/json?all=1", "/system/df", "/networks/bridge", &past_events()] {
-        assert!(fixture.admin.text(path).unwrap().contains(&id), "{path}");
-        assert!(!fixture.read_only.text(path).unwrap().contains(&id), "{path}");
+        assert!(fixture.admin.get_raw(path).unwrap().contains(&id), "{path}");
+        assert!(!fixture.read_only.get_raw(path).unwrap().contains(&id), "{path}");
     }
     // The container may be removed before the command has reported its exit code.
     fixture.shell(&format!("swarmctl exec {id} touch /done"));
@@ -94,7 +94,7 @@ fn a_secret_build_variable_is_in_no_response_and_no_file() {
 }
 
 #[test]
-fn standalone_containers_show_no_environment_command_or_logs_to_restricted_clients() {
+fn standalone_container_details_are_hidden_from_restricted_clients() {
     let fixture = Fixture::new();
     fixture.create_client("ops", "--role operator --stack shop");
     let mount = format!(
@@ -116,8 +116,8 @@ fn standalone_containers_show_no_environment_command_or_logs_to_restricted_clien
         ("/volumes/v", 200),
         (&past_events(), 200),
     ] {
-        assert!(fixture.admin.text(path).unwrap().contains(MARKER), "{path}");
-        let response = fixture.read_only.text(path).unwrap();
+        assert!(fixture.admin.get_raw(path).unwrap().contains(MARKER), "{path}");
+        let response = fixture.read_only.get_raw(path).unwrap();
         assert!(!response.contains(MARKER), "{path}: {response}");
         assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{path}: {response}");
     }
@@ -127,11 +127,11 @@ fn standalone_containers_show_no_environment_command_or_logs_to_restricted_clien
     assert!(inspect["NetworkSettings"]["Networks"]["bridge"]["IPAddress"].is_string());
     assert_eq!(fixture.read_only.get("/containers/db/stats?stream=0").unwrap().status, 200);
     assert!(!fixture.ctl("ops", "container inspect db").ok().contains(MARKER));
-    assert!(fixture.ctl("ops", "logs db").refused().contains("only admins"));
+    assert!(fixture.ctl("ops", "logs db").failure().contains("only admins"));
 }
 
 #[test]
-fn volume_credentials_are_for_admins_and_survive_an_operator_s_update() {
+fn volume_credentials_are_redacted_and_survive_operator_update() {
     let fixture = Fixture::new();
     fixture.create_client("viewer", "--role viewer");
     fixture.create_client("ops", "--role operator --stack shop");
@@ -155,9 +155,9 @@ fn volume_credentials_are_for_admins_and_survive_an_operator_s_update() {
     {
         // Twice, because service lists are cached.
         for _ in 0..2 {
-            let response = fixture.read_only.text(path).unwrap();
+            let response = fixture.read_only.get_raw(path).unwrap();
             assert!(response.contains("redacted") && !response.contains(MARKER), "{response}");
-            assert!(fixture.admin.text(path).unwrap().contains(MARKER), "{path}");
+            assert!(fixture.admin.get_raw(path).unwrap().contains(MARKER), "{path}");
         }
     }
     for line in ["service inspect shop_web", "volume inspect shop_v", &format!("inspect {task}")] {
@@ -171,18 +171,18 @@ fn volume_credentials_are_for_admins_and_survive_an_operator_s_update() {
 }
 
 #[test]
-fn a_read_only_request_stays_restricted_on_another_node() {
+fn read_only_restriction_applies_to_forwarded_requests() {
     let cluster = Cluster::with_busybox(1, 1);
     let mount = "--mount type=bind,source=/var/run/docker.sock,target=/docker.sock";
-    cluster.sleepers(
+    cluster.create_idle(
         "proxy",
         &format!("--constraint node.role==manager --docker-socket read-only {mount}"),
     );
-    cluster.sleepers("web", "--constraint node.role==worker");
+    cluster.create_idle("web", "--constraint node.role==worker");
     cluster.wait_running("m1", "proxy", 1);
     cluster.wait_running("m1", "web", 1);
     let socket = format!("/proc/{}/root/docker.sock", cluster.container("proxy", "m1").pid);
-    let read_only = Docker::at(socket.as_ref());
+    let read_only = Docker::new(socket.as_ref());
     let task = read_only.get(r#"/tasks?filters={"service":["web"]}"#).unwrap().body;
     let id = task[0]["Status"]["ContainerStatus"]["ContainerID"].as_str().unwrap();
     let top = |args: &str| read_only.get(&format!("/containers/{id}/top?ps_args={args}")).unwrap();

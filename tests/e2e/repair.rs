@@ -3,28 +3,28 @@
 use support::{Cluster, eventually, get};
 
 /// A cluster with a web service on the worker, and a client on each node.
-fn pair() -> Cluster {
+fn web_cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.web("web", "--network net --publish 8096:80 --constraint node.hostname==w1");
-    cluster.sleepers("client", "--network net --mode global");
+    cluster.create_web("web", "--network net --publish 8096:80 --constraint node.hostname==w1");
+    cluster.create_idle("client", "--network net --mode global");
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 2);
     cluster
 }
 
-fn asks(cluster: &Cluster, node: &str) -> Result<(), String> {
+fn fetch_page(cluster: &Cluster, node: &str) -> Result<(), String> {
     let client = cluster.container("client", node);
     let address = client.resolve("web")?.pop_first().unwrap_or_default();
     client.in_network(|| get(&address, 80)).map(drop)
 }
 
 #[test]
-fn what_somebody_breaks_on_a_host_is_right_again_in_seconds_and_logged() {
-    let cluster = pair();
-    eventually("the page", || asks(&cluster, "m1"));
+fn repairs_and_logs_external_network_changes() {
+    let cluster = web_cluster();
+    eventually("the page", || fetch_page(&cluster, "m1"));
     let network = cluster.shell("m1", "swarmctl network inspect -f '{{.Id}}' net").ok();
-    let within = |line: &str| {
+    let run_in_netns = |line: &str| {
         let pin = format!("/run/swarmd/net/net/network/{network}");
         cluster.on_host("m1", &format!("nsenter --net={pin} sh -c '{line}'")).ok()
     };
@@ -36,23 +36,27 @@ fn what_somebody_breaks_on_a_host_is_right_again_in_seconds_and_logged() {
             "link ",
         ),
     ] {
-        within(line);
+        run_in_netns(line);
         eventually(&format!("repaired after {line}"), || {
             let log = std::fs::read_to_string(cluster.lab().log("m1").unwrap()).unwrap();
-            let told = log.lines().any(|l| l.contains("repaired what") && l.contains(logged));
-            if told { asks(&cluster, "m1") } else { Err(format!("no {logged:?} in the log")) }
+            let is_logged = log.lines().any(|l| l.contains("repaired what") && l.contains(logged));
+            if is_logged {
+                fetch_page(&cluster, "m1")
+            } else {
+                Err(format!("no {logged:?} in the log"))
+            }
         });
     }
 }
 
 #[test]
-fn a_daemon_that_starts_while_no_manager_answers_keeps_names_ways_and_ports() {
-    let cluster = pair();
-    eventually("the page", || asks(&cluster, "w1"));
+fn restart_without_manager_preserves_dns_routes_and_ports() {
+    let cluster = web_cluster();
+    eventually("the page", || fetch_page(&cluster, "w1"));
     cluster.lab().kill("m1").unwrap();
     cluster.lab().kill("w1").unwrap();
     cluster.lab().start("w1").unwrap();
-    eventually("the page, by name", || asks(&cluster, "w1"));
+    eventually("the page, by name", || fetch_page(&cluster, "w1"));
     let port =
         || cluster.lab().in_network("w1", || get("127.0.0.1", 8096)).map_err(|e| e.to_string())?;
     eventually("the published port", port);
@@ -63,6 +67,6 @@ fn a_daemon_that_starts_while_no_manager_answers_keeps_names_ways_and_ports() {
         let pin = format!("/run/swarmd/net/net/network/{}", name.to_string_lossy());
         cluster.on_host("w1", &format!("nsenter --net={pin} nft flush ruleset")).ok();
     }
-    eventually("repaired without a manager", || asks(&cluster, "w1"));
+    eventually("repaired without a manager", || fetch_page(&cluster, "w1"));
     eventually("the published port again", port);
 }

@@ -5,40 +5,40 @@ use std::collections::BTreeSet;
 use support::{Cluster, eventually};
 
 /// The values of a resource that the tasks of a service got.
-fn told(cluster: &Cluster, service: &str, variable: &str) -> BTreeSet<String> {
-    let containers = cluster.containers_of(service);
-    let told = containers
+fn assigned_resources(cluster: &Cluster, service: &str, variable: &str) -> BTreeSet<String> {
+    let containers = cluster.service_containers(service);
+    let entries = containers
         .iter()
         .map(|c| c.run(&format!("tr '\\0' '\\n' </proc/1/environ | grep ^{variable}=")).ok());
-    told.collect()
+    entries.collect()
 }
 
 #[test]
-fn every_task_gets_pieces_of_its_own_and_who_gets_none_waits_for_the_first_that_is_free() {
-    let pieces = "--node-generic-resource gpu=A --node-generic-resource gpu=B";
-    let cluster = Cluster::with_flags(1, 0, pieces);
-    cluster.sleepers("train", "--replicas 2 --generic-resource gpu=1");
+fn generic_resources_are_assigned_exclusively() {
+    let flags = "--node-generic-resource gpu=A --node-generic-resource gpu=B";
+    let cluster = Cluster::with_flags(1, 0, flags);
+    cluster.create_idle("train", "--replicas 2 --generic-resource gpu=1");
     cluster.wait_running("m1", "train", 2);
     let both = ["DOCKER_RESOURCE_GPU=A", "DOCKER_RESOURCE_GPU=B"].map(str::to_owned);
-    assert_eq!(told(&cluster, "train", "DOCKER_RESOURCE_GPU"), both.into());
-    cluster.sleepers("late", "--generic-resource gpu=1");
-    let waits = cluster.wait_error("m1", "late", "no suitable node");
-    assert!(waits.error.contains("insufficient resources on 1 node"), "{waits:?}");
+    assert_eq!(assigned_resources(&cluster, "train", "DOCKER_RESOURCE_GPU"), both.into());
+    cluster.create_idle("late", "--generic-resource gpu=1");
+    let pending = cluster.wait_error("m1", "late", "no suitable node");
+    assert!(pending.error.contains("insufficient resources on 1 node"), "{pending:?}");
     cluster.ctl("m1", &["service", "scale", "-d", "train=1"]).ok();
     cluster.wait_running("m1", "late", 1);
     let all: Vec<String> = ["train", "late"]
         .into_iter()
-        .flat_map(|service| told(&cluster, service, "DOCKER_RESOURCE_GPU"))
+        .flat_map(|service| assigned_resources(&cluster, service, "DOCKER_RESOURCE_GPU"))
         .collect();
     assert!(all.len() == 2 && all[0] != all[1], "{all:?}");
 }
 
 #[test]
-fn a_more_important_service_displaces_as_few_tasks_as_will_do_if_the_cluster_permits_it() {
+fn preemption_evicts_minimum_number_of_tasks() {
     let cluster = Cluster::with_flags(1, 0, "--node-generic-resource ssd=3");
-    cluster.sleepers("low", "--replicas 3 --generic-resource ssd=1");
+    cluster.create_idle("low", "--replicas 3 --generic-resource ssd=1");
     cluster.wait_running("m1", "low", 3);
-    cluster.sleepers("high", "--priority 10 --generic-resource ssd=1");
+    cluster.create_idle("high", "--priority 10 --generic-resource ssd=1");
     cluster.wait_error("m1", "high", "no suitable node");
     assert_eq!(cluster.running("m1", "low").len(), 3);
     cluster.shell("m1", "swarmctl update --preemption").ok();

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use support::{Cluster, Container, Way, eventually, get, under_load};
+use support::{Cluster, Container, Target, eventually, get, under_load};
 
 const NODES: [&str; 3] = ["m1", "w1", "w2"];
 const HEALTH: &str = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 1s \
@@ -11,9 +11,9 @@ const HEALTH: &str = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interv
 /// Makes a service of three tasks with the published port 8097, and a client container.
 fn start(cluster: &Cluster, flags: &str) -> Container {
     cluster.shell("m1", "swarmctl network create net").ok();
-    cluster.sleepers("client", "--network net --constraint node.hostname==m1");
+    cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     let flags = format!("--network net --publish 8097:80 --replicas 3 {HEALTH} {flags}");
-    cluster.web("web", &flags);
+    cluster.create_web("web", &flags);
     cluster.wait_running("m1", "client", 1);
     cluster.wait_running("m1", "web", 3);
     for node in NODES {
@@ -23,48 +23,49 @@ fn start(cluster: &Cluster, flags: &str) -> Container {
 }
 
 /// Paths by the published port of every node, and by the virtual address.
-fn ways<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Way<'c>> {
+fn service_routes<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = NODES.map(|node| format!("{}:8097", cluster.address(node)));
-    let to = |address: &str| address.parse::<SocketAddr>().unwrap();
-    let mut ways: Vec<Way<'_>> =
-        published.iter().map(|address| Way { from: None, to: to(address) }).collect();
+    let parse_addr = |address: &str| address.parse::<SocketAddr>().unwrap();
+    let mut routes: Vec<Target<'_>> =
+        published.iter().map(|address| Target { from: None, to: parse_addr(address) }).collect();
     let virtual_address = eventually("its name", || client.resolve("web")).pop_first().unwrap();
-    ways.push(Way { from: Some(client), to: to(&format!("{virtual_address}:80")) });
-    ways
+    routes.push(Target { from: Some(client), to: parse_addr(&format!("{virtual_address}:80")) });
+    routes
 }
 
 #[test]
-fn no_request_is_lost_by_rolling_updates_in_either_order() {
+fn rolling_updates_drop_no_requests() {
     let cluster = Cluster::with_busybox(1, 2);
     let client = start(&cluster, "--update-monitor 1ms");
-    let ways = ways(&cluster, &client);
+    let routes = service_routes(&cluster, &client);
     for order in ["start-first", "stop-first"] {
         let update = format!("swarmctl service update -q --force --update-order {order} web");
-        let (answers, updates) =
-            under_load(&ways, 200, || [(); 2].map(|()| cluster.shell("m1", &update)));
+        let (stats, updates) =
+            under_load(&routes, 200, || [(); 2].map(|()| cluster.shell("m1", &update)));
         updates.into_iter().for_each(|update| drop(update.ok()));
-        println!("{order}: {answers}");
-        assert!(answers.asked() > 100, "{answers}");
-        assert!(answers.failed.is_empty(), "{order}: {answers}\n{:#?}", answers.failed);
+        println!("{order}: {stats}");
+        assert!(stats.total() > 100, "{stats}");
+        assert!(stats.failed.is_empty(), "{order}: {stats}\n{:#?}", stats.failed);
     }
 }
 
 #[test]
-fn no_request_is_lost_by_draining_one_node_after_the_other() {
+fn draining_nodes_drops_no_requests() {
     let cluster = Cluster::with_busybox(1, 2);
     let client = start(&cluster, "");
-    let ways = ways(&cluster, &client);
-    let (answers, left) = under_load(&ways, 200, || {
+    let routes = service_routes(&cluster, &client);
+    let (stats, remaining) = under_load(&routes, 200, || {
         // The client is on the first node.
         ["w1", "w2"].map(|node| {
             let drain = format!("swarmctl node update --availability drain --wait {node}");
             cluster.shell("m1", &drain).ok();
-            let left = cluster.hosts_of("m1", "web").iter().filter(|host| *host == node).count();
+            let remaining =
+                cluster.task_hosts("m1", "web").iter().filter(|host| *host == node).count();
             cluster.shell("m1", &format!("swarmctl node update --availability active {node}")).ok();
-            left
+            remaining
         })
     });
-    println!("{answers}");
-    assert_eq!(left, [0; 2], "tasks left on drained nodes");
-    assert!(answers.failed.is_empty(), "{answers}\n{:#?}", answers.failed);
+    println!("{stats}");
+    assert_eq!(remaining, [0; 2], "tasks left on drained nodes");
+    assert!(stats.failed.is_empty(), "{stats}\n{:#?}", stats.failed);
 }

@@ -7,7 +7,7 @@ use support::{Cluster, Outcome};
 const SECRET: &str = "correct-horse-battery-staple-4711";
 const CONFIG: &str = "colour=blue";
 
-fn file(text: &str) -> (tempfile::TempDir, String) {
+fn temp_file(text: &str) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("data");
     std::fs::write(&path, text).expect("writable");
@@ -15,10 +15,10 @@ fn file(text: &str) -> (tempfile::TempDir, String) {
 }
 
 #[test]
-fn secrets_are_on_tmpfs_in_containers_that_use_them_and_nowhere_else() {
+fn secrets_exist_only_on_container_tmpfs() {
     let cluster = Cluster::with_busybox(2, 1);
-    let (_secret, secret) = file(SECRET);
-    let (_config, config) = file(CONFIG);
+    let (_secret, secret) = temp_file(SECRET);
+    let (_config, config) = temp_file(CONFIG);
     cluster.ctl("m1", &["secret", "create", "key", &secret]).ok();
     cluster.ctl("m2", &["config", "create", "settings", &config]).ok();
     let script = "for f in /run/secrets/key /run/secrets/own /abs /settings /etc/own.conf; do \
@@ -43,7 +43,7 @@ fn secrets_are_on_tmpfs_in_containers_that_use_them_and_nowhere_else() {
     cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", script]].concat());
     let log = cluster.wait_logged("m1", "s", "end");
     let digest = |text: &str| {
-        Outcome::of(
+        Outcome::run(
             Command::new("sh").args(["-c", &format!("printf %s {text} | md5sum | cut -c-32")]),
         )
         .ok()
@@ -59,62 +59,63 @@ fn secrets_are_on_tmpfs_in_containers_that_use_them_and_nowhere_else() {
     }
     assert_eq!(log.matches("| tmpfs").count(), 5, "{log}");
     assert!(!log.contains("writable"), "{log}");
-    assert_nowhere_else(&cluster);
+    assert_not_leaked(&cluster);
 }
 
 /// Checks the output of commands, the files of all nodes, and the memory file systems of nodes without the task.
-fn assert_nowhere_else(cluster: &Cluster) {
-    let shown = [
+fn assert_not_leaked(cluster: &Cluster) {
+    let outputs = [
         cluster.ctl("m1", &["secret", "inspect", "key"]).ok(),
         cluster.ctl("m1", &["secret", "inspect", "--pretty", "key"]).ok(),
         cluster.ctl("m1", &["service", "inspect", "s"]).ok(),
         cluster.ctl("m1", &["secret", "ls"]).ok(),
     ];
     let encoded =
-        Outcome::of(Command::new("sh").args(["-c", &format!("printf %s {SECRET} | base64")])).ok();
-    for text in &shown {
+        Outcome::run(Command::new("sh").args(["-c", &format!("printf %s {SECRET} | base64")])).ok();
+    for text in &outputs {
         assert!(!text.contains(SECRET) && !text.contains(&encoded), "{text}");
     }
-    let lab = cluster.lab().folder().display().to_string();
+    let lab = cluster.lab().dir().display().to_string();
     for needle in [SECRET, &encoded] {
-        let found = Outcome::of(Command::new("grep").args(["-rlaF", "-D", "skip", needle, &lab]));
-        assert_eq!(found.stdout, "", "on disk or in a log");
+        let matches =
+            Outcome::run(Command::new("grep").args(["-rlaF", "-D", "skip", needle, &lab]));
+        assert_eq!(matches.stdout, "", "on disk or in a log");
     }
     // Each host is searched from the inside, where its memory file systems are visible.
-    let on = |node: &str| {
+    let count_matches = |node: &str| {
         let line = format!("grep -rlaF -D skip {SECRET} /run/swarmd /tmp/none 2>/dev/null | wc -l");
         cluster.on_host(node, &line).stdout.trim().to_owned()
     };
-    assert_eq!((on("m1"), on("m2")), ("0".into(), "0".into()));
+    assert_eq!((count_matches("m1"), count_matches("m2")), ("0".into(), "0".into()));
     let data = "{{.Spec.Data}}";
     let inspected = cluster.ctl("m1", &["config", "inspect", "--format", data, "settings"]).ok();
     let plain =
-        Outcome::of(Command::new("sh").args(["-c", &format!("echo {inspected} | base64 -d")]));
+        Outcome::run(Command::new("sh").args(["-c", &format!("echo {inspected} | base64 -d")]));
     assert!(inspected == CONFIG || plain.stdout == CONFIG, "{inspected}");
 }
 
 #[test]
-fn a_secret_is_made_from_stdin_cannot_be_replaced_and_stays_while_it_is_used() {
+fn secret_from_stdin_is_immutable_and_protected_in_use() {
     let cluster = Cluster::with_busybox(1, 0);
-    let made = cluster.on_host("m1", "true").ok();
-    assert_eq!(made, "");
-    let (_dir, path) = file(SECRET);
+    let output = cluster.on_host("m1", "true").ok();
+    assert_eq!(output, "");
+    let (_dir, path) = temp_file(SECRET);
     let script =
         format!("exec {} secret create piped - <{path}", support::binary("swarmctl").display());
     let mut command = Command::new("sh");
     let host = cluster.lab().env("m1").ok();
     command.args(["-c", &script]).env("SWARM_HOST", host.unwrap_or_default());
-    assert_eq!(Outcome::of(&mut command).ok().len(), 25, "its id");
-    let refused = cluster.ctl("m1", &["secret", "create", "piped", &path]).refused();
-    assert!(refused.contains("piped"), "{refused}");
+    assert_eq!(Outcome::run(&mut command).ok().len(), 25, "its id");
+    let error = cluster.ctl("m1", &["secret", "create", "piped", &path]).failure();
+    assert!(error.contains("piped"), "{error}");
     cluster.create("m1", &["--name", "s", "--secret", "piped", "busybox", "sleep", "1000"]);
-    let refused = cluster.ctl("m1", &["secret", "rm", "piped"]).refused();
-    assert!(refused.contains("in use") && refused.contains('s'), "{refused}");
+    let error = cluster.ctl("m1", &["secret", "rm", "piped"]).failure();
+    assert!(error.contains("in use") && error.contains('s'), "{error}");
     cluster.ctl("m1", &["service", "rm", "s"]).ok();
     cluster.ctl("m1", &["secret", "rm", "piped"]).ok();
     assert_eq!(cluster.ctl("m1", &["secret", "ls", "-q"]).ok(), "");
 
-    let (_big, big) = file(&"x".repeat(501 * 1024));
-    let refused = cluster.ctl("m1", &["secret", "create", "big", &big]).refused();
-    assert!(refused.contains("512000"), "{refused}");
+    let (_big, big) = temp_file(&"x".repeat(501 * 1024));
+    let error = cluster.ctl("m1", &["secret", "create", "big", &big]).failure();
+    assert!(error.contains("512000"), "{error}");
 }

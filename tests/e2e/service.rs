@@ -9,17 +9,17 @@ const LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes pids/p
                       2>/dev/null || cat memory.max pids.max";
 
 #[test]
-fn create_shows_progress_and_returns_when_all_tasks_run() {
+fn create_reports_progress_until_converged() {
     let cluster = Cluster::with_busybox(1, 1);
     let line = "swarmctl service create --update-monitor 500ms --name web --replicas 3 \
                 --stop-signal KILL busybox sleep 1000";
-    let shown = cluster.shell("m1", line).ok();
+    let output = cluster.shell("m1", line).ok();
     assert_eq!(cluster.running("m1", "web").len(), 3);
-    let id = shown.lines().next().unwrap().to_owned();
-    assert!(shown.contains("overall progress: 3 out of 3 tasks"), "{shown}");
-    assert!(shown.ends_with(&format!("verify: Service {id} converged")), "{shown}");
-    let listed = cluster.shell("m1", "swarmctl service ls").ok();
-    let row: Vec<&str> = listed.lines().nth(1).unwrap().split_whitespace().collect();
+    let id = output.lines().next().unwrap().to_owned();
+    assert!(output.contains("overall progress: 3 out of 3 tasks"), "{output}");
+    assert!(output.ends_with(&format!("verify: Service {id} converged")), "{output}");
+    let output = cluster.shell("m1", "swarmctl service ls").ok();
+    let row: Vec<&str> = output.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(row, [&id[..12], "web", "replicated", "3/3", "busybox:latest"]);
     let quiet =
         "swarmctl service create -q --update-monitor 1ms --name silent --replicas 0 busybox";
@@ -27,14 +27,14 @@ fn create_shows_progress_and_returns_when_all_tasks_run() {
 }
 
 #[test]
-fn a_container_is_what_the_service_says() {
+fn container_matches_service_spec() {
     let cluster = Cluster::with_busybox(1, 0);
     let flags = "--env COLOUR=blue --env 'TASK={{.Task.Name}}' --workdir /tmp --user 65534:65534 \
                  --hostname 'h-{{.Task.Slot}}' --limit-memory 32M --limit-pids 50 --limit-cpu 0.5 \
                  --mount type=volume,source=data,target=/data --mount type=tmpfs,target=/scratch \
                  --mount type=bind,source=/etc/hostname,target=/etc/node,readonly \
                  --host db:10.9.9.9 --label tier=front --container-label kind=test";
-    cluster.sleepers("it", flags);
+    cluster.create_idle("it", flags);
     cluster.wait_running("m1", "it", 1);
     let container = cluster.container("it", "m1");
     let environment = "tr '\\0' '\\n' </proc/1/environ; tr '\\0' ' ' </proc/1/cmdline";
@@ -42,8 +42,8 @@ fn a_container_is_what_the_service_says() {
     assert!(environment.contains("COLOUR=blue"), "{environment}");
     assert!(environment.contains(&format!("TASK={}", container.task)), "{environment}");
     assert!(environment.ends_with("sleep 1000"), "{environment}");
-    let around = container.run("pwd; stat -c %u:%g /proc/1; hostname; cat /etc/node").ok();
-    assert_eq!(around, "/tmp\n65534:65534\nh-1\nm1");
+    let output = container.run("pwd; stat -c %u:%g /proc/1; hostname; cat /etc/node").ok();
+    assert_eq!(output, "/tmp\n65534:65534\nh-1\nm1");
     assert_eq!(container.run(LIMITS).ok(), format!("{}\n50", 32 << 20));
     let mounts = container.run("cat /proc/mounts").ok();
     assert!(mounts.contains("tmpfs /scratch tmpfs"), "{mounts}");
@@ -56,71 +56,77 @@ fn a_container_is_what_the_service_says() {
 }
 
 #[test]
-fn a_global_service_runs_on_every_node_that_meets_its_constraints() {
+fn global_service_runs_on_all_matching_nodes() {
     let cluster = Cluster::with_busybox(1, 2);
-    cluster.sleepers("all", "--mode global");
-    cluster.sleepers("some", "--mode global --constraint node.role==worker");
-    cluster.sleepers("labelled", "--mode global --constraint node.labels.disk==ssd");
+    cluster.create_idle("all", "--mode global");
+    cluster.create_idle("some", "--mode global --constraint node.role==worker");
+    cluster.create_idle("labelled", "--mode global --constraint node.labels.disk==ssd");
     cluster.wait_running("m1", "all", 3);
     cluster.wait_running("m1", "some", 2);
-    assert_eq!(cluster.hosts_of("m1", "some"), ["w1", "w2"]);
+    assert_eq!(cluster.task_hosts("m1", "some"), ["w1", "w2"]);
     cluster.shell("m1", "swarmctl node update --label-add disk=ssd w2").ok();
     cluster.wait_running("m1", "labelled", 1);
-    assert_eq!(cluster.hosts_of("m1", "labelled"), ["w2"]);
-    let listed = "swarmctl service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'";
-    let listed = cluster.shell("m1", listed).ok();
-    assert_eq!(listed, "all global 3/3\nlabelled global 1/1\nsome global 2/2");
-    let refused = cluster.shell("m1", "swarmctl service scale all=5").refused();
+    assert_eq!(cluster.task_hosts("m1", "labelled"), ["w2"]);
+    let command = "swarmctl service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'";
+    let output = cluster.shell("m1", command).ok();
+    assert_eq!(output, "all global 3/3\nlabelled global 1/1\nsome global 2/2");
+    let error = cluster.shell("m1", "swarmctl service scale all=5").failure();
     assert!(
-        refused.contains("scale can only be used with replicated or replicated-job mode"),
-        "{refused}"
+        error.contains("scale can only be used with replicated or replicated-job mode"),
+        "{error}"
     );
 }
 
 #[test]
-fn a_service_is_scaled_up_and_down_and_removed_with_all_its_containers() {
+fn scale_and_remove_clean_up_containers() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.sleepers("web", "--replicas 2 --update-monitor 1ms");
+    cluster.create_idle("web", "--replicas 2 --update-monitor 1ms");
     cluster.wait_running("m1", "web", 2);
     let before = cluster.running("m1", "web");
     cluster.shell("m1", "swarmctl service scale web=5").ok();
     let after = cluster.running("m1", "web");
     assert_eq!(after.len(), 5);
     assert!(before.iter().all(|task| after.contains(task)), "{before:?} {after:?}");
-    assert_eq!(cluster.containers_of("web").len(), 5);
+    assert_eq!(cluster.service_containers("web").len(), 5);
     cluster.shell("m1", "swarmctl service update --replicas 1 web").ok();
     eventually("the containers of four tasks are gone", || {
-        let left = cluster.shims();
-        if left.len() == 1 { Ok(()) } else { Err(format!("{left:?}")) }
+        let remaining = cluster.shims();
+        if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
     assert_eq!(cluster.running("m1", "web").len(), 1);
     assert_eq!(cluster.shell("m1", "swarmctl service rm web").ok(), "web");
     assert_eq!(cluster.shell("m1", "swarmctl service ls -q").ok(), "");
     eventually("no container is left", || {
-        let left = (cluster.shims(), cluster.containers_of("web"));
-        if left.0.is_empty() && left.1.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        let remaining = (cluster.shims(), cluster.service_containers("web"));
+        if remaining.0.is_empty() && remaining.1.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{remaining:?}"))
+        }
     });
-    let refused = cluster.shell("m1", "swarmctl service ps web").refused();
-    assert!(refused.contains("no such service: web"), "{refused}");
+    let error = cluster.shell("m1", "swarmctl service ps web").failure();
+    assert!(error.contains("no such service: web"), "{error}");
 }
 
 #[test]
-fn each_update_replaces_the_tasks_that_it_concerns_and_a_rollback_brings_the_former_spec_back() {
+fn update_replaces_tasks_and_rollback_restores_spec() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.sleepers("web", "--env A=1 --replicas 2 --update-monitor 1ms --rollback-monitor 1ms");
+    cluster
+        .create_idle("web", "--env A=1 --replicas 2 --update-monitor 1ms --rollback-monitor 1ms");
     cluster.wait_running("m1", "web", 2);
     let tasks = || -> Vec<String> {
-        cluster.containers_of("web").into_iter().map(|container| container.task).collect()
+        cluster.service_containers("web").into_iter().map(|container| container.task).collect()
     };
-    let has = |variable: &str| {
-        let environment = cluster.containers_of("web")[0].run("tr '\\0' '\\n' </proc/1/environ");
+    let has_env = |variable: &str| {
+        let environment =
+            cluster.service_containers("web")[0].run("tr '\\0' '\\n' </proc/1/environ");
         environment.ok().lines().any(|line| line == variable)
     };
     let first = tasks();
     cluster.shell("m1", "swarmctl service update --env-add B=2 web").ok();
     let second = tasks();
     assert!(first.iter().all(|task| !second.contains(task)), "{first:?} {second:?}");
-    assert!(has("A=1") && has("B=2"));
+    assert!(has_env("A=1") && has_env("B=2"));
     cluster.shell("m1", "swarmctl service update --label-add only=metadata web").ok();
     assert_eq!(tasks(), second, "a label of the service concerns no task");
     cluster.shell("m1", "swarmctl service update --force web").ok();
@@ -128,18 +134,18 @@ fn each_update_replaces_the_tasks_that_it_concerns_and_a_rollback_brings_the_for
     assert!(second.iter().all(|task| !third.contains(task)), "{second:?} {third:?}");
     cluster.shell("m1", "swarmctl image tag busybox busybox:next").ok();
     cluster.shell("m1", "swarmctl service update --image busybox:next --env-rm B web").ok();
-    assert!(has("A=1") && !has("B=2"));
+    assert!(has_env("A=1") && !has_env("B=2"));
     let image = "swarmctl service ls --format '{{.Image}}'";
     assert_eq!(cluster.shell("m1", image).ok(), "busybox:next");
     cluster.shell("m1", "swarmctl service rollback web").ok();
     assert_eq!(cluster.shell("m1", image).ok(), "busybox:latest");
-    assert!(has("A=1") && has("B=2"));
+    assert!(has_env("A=1") && has_env("B=2"));
 }
 
 #[test]
-fn whoever_changes_a_service_while_others_do_so_is_not_refused_and_no_change_is_lost() {
+fn concurrent_updates_all_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.sleepers("s", "--replicas 0");
+    cluster.create_idle("s", "--replicas 0");
     std::thread::scope(|scope| {
         for n in 0..6 {
             let cluster = &cluster;
@@ -154,16 +160,16 @@ fn whoever_changes_a_service_while_others_do_so_is_not_refused_and_no_change_is_
 }
 
 #[test]
-fn logs_of_tasks_on_any_node_are_read_from_any_manager() {
+fn any_manager_serves_logs_from_all_nodes() {
     let cluster = Cluster::with_busybox(2, 1);
-    let talk = "swarmctl service create -d --mode global --stop-signal KILL --name talk busybox \
+    let create = "swarmctl service create -d --mode global --stop-signal KILL --name talk busybox \
                 sh -c 'echo out of $HOSTNAME; echo err >&2; exec sleep 1000' ";
-    cluster.shell("m1", &talk.replace("$HOSTNAME", "'$(hostname)'")).ok();
+    cluster.shell("m1", &create.replace("$HOSTNAME", "'$(hostname)'")).ok();
     cluster.wait_running("m1", "talk", 3);
     let log = eventually("all three tasks have written", || {
         let log = cluster.shell("m2", "swarmctl service logs talk");
-        let whole = log.stdout.lines().count() == 3 && log.stderr.lines().count() == 3;
-        if whole { Ok(log) } else { Err(format!("{log:?}")) }
+        let is_complete = log.stdout.lines().count() == 3 && log.stderr.lines().count() == 3;
+        if is_complete { Ok(log) } else { Err(format!("{log:?}")) }
     });
     for node in ["m1", "m2", "w1"] {
         let mut lines = log.stdout.lines();
@@ -178,7 +184,7 @@ fn logs_of_tasks_on_any_node_are_read_from_any_manager() {
 }
 
 #[test]
-fn logs_are_followed_until_the_reader_leaves() {
+fn follows_logs_until_reader_disconnects() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster
         .shell(
@@ -193,20 +199,20 @@ fn logs_are_followed_until_the_reader_leaves() {
 }
 
 #[test]
-fn a_task_that_no_node_can_take_says_why() {
+fn unschedulable_task_reports_reason() {
     let cluster = Cluster::with_busybox(1, 1);
     let cases = [
         ("far", "--constraint node.labels.zone==far", "scheduling constraints not satisfied"),
         ("big", "--reserve-memory 1000G", "insufficient resources on 2 nodes"),
         ("cores", "--reserve-cpu 5000", "insufficient resources on 2 nodes"),
     ];
-    for (name, flags, why) in cases {
-        cluster.sleepers(name, flags);
+    for (name, flags, expected) in cases {
+        cluster.create_idle(name, flags);
         let task = cluster.wait_error("m1", name, "no suitable node (");
-        assert!(task.error.contains(why), "{task:?}");
+        assert!(task.error.contains(expected), "{task:?}");
         assert_eq!((task.node.as_str(), task.state.as_str()), ("", "Pending"));
     }
-    cluster.sleepers("port", "--replicas 3 --publish mode=host,published=7070,target=80");
+    cluster.create_idle("port", "--replicas 3 --publish mode=host,published=7070,target=80");
     cluster.wait_running("m1", "port", 2);
     let task = cluster.wait_error("m1", "port", "no suitable node (");
     assert!(task.error.contains("host-mode port already in use on 2 nodes"), "{task:?}");
@@ -215,7 +221,7 @@ fn a_task_that_no_node_can_take_says_why() {
 }
 
 #[test]
-fn a_task_whose_image_nobody_has_says_so_and_is_not_tried_again_and_again() {
+fn missing_image_rejects_task_and_delays_retries() {
     let cluster = Cluster::with_busybox(1, 0);
     let line = "swarmctl service create -d -q --name ghost --restart-delay 10m no.such/image:1";
     cluster.shell("m1", line).ok();
@@ -224,14 +230,14 @@ fn a_task_whose_image_nobody_has_says_so_and_is_not_tried_again_and_again() {
     // The second task is prepared at once, the third one only after the delay.
     eventually("the replacement was tried", || {
         let tasks = cluster.tasks("m1", "ghost");
-        let tried = tasks.iter().filter(|t| t.state == "Rejected").count();
-        if tried == 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }
+        let rejected = tasks.iter().filter(|t| t.state == "Rejected").count();
+        if rejected == 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }
     });
     assert_eq!(cluster.tasks("m1", "ghost").len(), 2);
 }
 
 #[test]
-fn create_ends_with_the_reason_when_a_task_failed_for_good() {
+fn create_reports_permanent_task_failure() {
     let cluster = Cluster::with_busybox(1, 0);
     let line = "swarmctl service create --name once --restart-condition none busybox \
                 sh -c 'exit 3'";
@@ -248,7 +254,7 @@ fn create_ends_with_the_reason_when_a_task_failed_for_good() {
 }
 
 #[test]
-fn a_task_that_ends_is_replaced_as_its_restart_policy_says() {
+fn exited_task_follows_restart_policy() {
     let cluster = Cluster::with_busybox(1, 0);
     let create = |name: &str, flags: &str, command: &str| {
         let line = format!("swarmctl service create -d --name {name} {flags} busybox {command}");

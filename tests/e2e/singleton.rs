@@ -5,19 +5,19 @@ use std::time::Duration;
 use support::{Cluster, eventually_within};
 
 #[test]
-fn a_node_that_is_cut_off_ends_its_singleton_before_another_starts() {
+fn partitioned_node_stops_singleton_before_replacement_starts() {
     let cluster = Cluster::with_busybox(1, 2);
-    cluster.sleepers("db", "--singleton --constraint node.role==worker");
+    cluster.create_idle("db", "--singleton --constraint node.role==worker");
     cluster.wait_running("m1", "db", 1);
-    let first = cluster.containers_of("db").remove(0);
+    let first = cluster.service_containers("db").remove(0);
     // The task ends even if the daemon of its node does not run.
     cluster.lab().kill(&first.node).expect("kill");
-    cluster.lab_verb("cut", &[&first.node]).ok();
+    cluster.lab_command("cut", &[&first.node]).ok();
     eventually_within(Duration::from_secs(60), "it runs on the other node", || {
-        let old_lives = first.run("true").code == Some(0);
+        let old_alive = first.run("true").code == Some(0);
         let running = cluster.running("m1", "db");
         let replaced = running.iter().any(|(_, node)| *node != first.node);
-        assert!(!(replaced && old_lives), "{} runs beside {running:?}", first.task);
-        if replaced { Ok(()) } else { Err(format!("{running:?}, the old one lives: {old_lives}")) }
+        assert!(!(replaced && old_alive), "{} runs beside {running:?}", first.task);
+        if replaced { Ok(()) } else { Err(format!("{running:?}, the old one lives: {old_alive}")) }
     });
 }

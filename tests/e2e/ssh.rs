@@ -5,56 +5,57 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, binary, program};
+use support::{Cluster, Outcome, binary, find_tool};
 use tempfile::TempDir;
 
 /// A user elsewhere who may log in on m1.
-struct Login {
+struct SshFixture {
     cluster: Cluster,
     /// All files of the user and of the server.
     home: TempDir,
 }
 
-impl Login {
+impl SshFixture {
     /// None, with a message, if this machine has no server.
     fn new() -> Option<Self> {
-        let (server, client) = (program("sshd")?, program("ssh")?);
-        let login =
+        let (server, client) = (find_tool("sshd")?, find_tool("ssh")?);
+        let fixture =
             Self { cluster: Cluster::with_busybox(1, 1), home: TempDir::new().expect("a folder") };
         for key in ["host", "user", "stranger"] {
-            let mut make = Command::new("ssh-keygen");
-            make.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(login.file(key));
-            Outcome::of(&mut make).ok();
+            let mut keygen = Command::new("ssh-keygen");
+            keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(fixture.file(key));
+            Outcome::run(&mut keygen).ok();
         }
-        let home = login.home.path().display();
-        let programs = binary("swarmctl");
-        let programs = programs.parent().expect("binaries are in a folder").display();
-        login.write(
+        let home = fixture.home.path().display();
+        let bin_dir = binary("swarmctl");
+        let bin_dir = bin_dir.parent().expect("binaries are in a folder").display();
+        fixture.write(
             "sshd_config",
             &format!(
                 "HostKey {home}/host\nAuthorizedKeysFile {home}/user.pub\nPidFile {home}/pid\n\
                  StrictModes no\nUsePAM no\nPermitRootLogin prohibit-password\n\
-                 SetEnv PATH={programs}:/usr/bin:/bin\n"
+                 SetEnv PATH={bin_dir}:/usr/bin:/bin\n"
             ),
         );
-        login.write(
+        fixture.write(
             "config",
             &format!(
                 "Host *\nIdentitiesOnly yes\nStrictHostKeyChecking accept-new\nLogLevel ERROR\n\
                  UserKnownHostsFile {home}/known\n"
             ),
         );
-        fs::create_dir(login.file("bin")).expect("a folder");
+        fs::create_dir(fixture.file("bin")).expect("a folder");
         let client = client.display();
         let script = format!(
             "#!/bin/sh\necho login >> {home}/logins\n\
              exec {client} -F {home}/config -i \"$KEY\" \"$@\"\n"
         );
-        login.write("bin/ssh", &script);
-        fs::set_permissions(login.file("bin/ssh"), Permissions::from_mode(0o755)).expect("a mode");
+        fixture.write("bin/ssh", &script);
+        fs::set_permissions(fixture.file("bin/ssh"), Permissions::from_mode(0o755))
+            .expect("a mode");
         let start = format!("mkdir -p /run/sshd && {} -f {home}/sshd_config", server.display());
-        login.cluster.on_host("m1", &start).ok();
-        Some(login)
+        fixture.cluster.on_host("m1", &start).ok();
+        Some(fixture)
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -73,21 +74,21 @@ impl Login {
     }
 
     /// `swarmctl WORDS` of somebody with this key.
-    fn ctl(&self, key: &str, words: &[&str]) -> Outcome {
+    fn ctl(&self, key: &str, args: &[&str]) -> Outcome {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new(binary("swarmctl"));
         command
-            .args(words)
+            .args(args)
             .env("PATH", format!("{}:{path}", self.file("bin").display()))
             .env("KEY", self.file(key))
             .env("SWARM_CONFIG", self.file("contexts"))
             .env_remove("SWARM_HOST")
             .env_remove("DOCKER_HOST");
-        Outcome::of(&mut command)
+        Outcome::run(&mut command)
     }
 }
 
-impl Drop for Login {
+impl Drop for SshFixture {
     fn drop(&mut self) {
         let pid = fs::read_to_string(self.file("pid")).unwrap_or_default();
         if !pid.trim().is_empty() {
@@ -103,42 +104,42 @@ fn last_line(outcome: &Outcome) -> &str {
 }
 
 #[test]
-fn a_context_leads_through_a_real_server_for_ssh() {
-    let Some(login) = Login::new() else { return };
-    let ctl = |words: &[&str]| login.ctl("user", words);
-    let endpoint = format!("host={}", login.host());
+fn context_connects_through_real_sshd() {
+    let Some(fixture) = SshFixture::new() else { return };
+    let ctl = |args: &[&str]| fixture.ctl("user", args);
+    let endpoint = format!("host={}", fixture.host());
     ctl(&["context", "create", "far", "--docker", &endpoint]).ok();
     ctl(&["context", "use", "far"]).ok();
 
     assert_eq!(ctl(&["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
-    let ended = ctl(&["run", "--rm", "--node", "w1", "busybox", "sh", "-c", "echo hi; exit 7"]);
-    assert_eq!((ended.code, &*ended.stdout), (Some(7), "hi\n"), "{ended:#?}");
-    let logins = fs::read_to_string(login.file("logins")).expect("somebody has logged in");
+    let outcome = ctl(&["run", "--rm", "--node", "w1", "busybox", "sh", "-c", "echo hi; exit 7"]);
+    assert_eq!((outcome.code, &*outcome.stdout), (Some(7), "hi\n"), "{outcome:#?}");
+    let logins = fs::read_to_string(fixture.file("logins")).expect("somebody has logged in");
     assert_eq!(logins.lines().count(), 2, "each command logs in once");
 
     // More than fits into any buffer on the way.
-    let file = login.file("large");
+    let file = fixture.file("large");
     fs::write(&file, vec![b'x'; 3 << 20]).expect("a file");
     ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
-    ctl(&["cp", path(&file), "box:/large"]).ok();
+    ctl(&["cp", path_str(&file), "box:/large"]).ok();
     assert_eq!(ctl(&["exec", "box", "wc", "-c", "/large"]).ok(), "3145728 /large");
-    ctl(&["cp", "box:/large", path(&login.file("back"))]).ok();
-    assert_eq!(fs::read(login.file("back")).expect("a copy").len(), 3 << 20);
+    ctl(&["cp", "box:/large", path_str(&fixture.file("back"))]).ok();
+    assert_eq!(fs::read(fixture.file("back")).expect("a copy").len(), 3 << 20);
 }
 
-fn path(path: &Path) -> &str {
-    path.to_str().expect("a plain path")
+fn path_str(path_str: &Path) -> &str {
+    path_str.to_str().expect("a plain path")
 }
 
 #[test]
-fn who_does_not_get_in_by_ssh_is_told_what_is_missing() {
-    let Some(login) = Login::new() else { return };
-    let host = login.host();
-    let refused = login.ctl("stranger", &["--host", &host, "node", "ls"]);
-    assert!(last_line(&refused).contains("ssh cannot log in to root@"), "{refused:#?}");
-    assert!(refused.stderr.contains("Permission denied"), "{refused:#?}");
+fn ssh_failures_report_their_cause() {
+    let Some(fixture) = SshFixture::new() else { return };
+    let host = fixture.host();
+    let outcome = fixture.ctl("stranger", &["--host", &host, "node", "ls"]);
+    assert!(last_line(&outcome).contains("ssh cannot log in to root@"), "{outcome:#?}");
+    assert!(outcome.stderr.contains("Permission denied"), "{outcome:#?}");
 
-    let nowhere = format!("ssh://root@{}/run/no.sock", login.cluster.address("m1"));
-    let refused = login.ctl("user", &["--host", &nowhere, "node", "ls"]);
-    assert!(last_line(&refused).contains("may not use /run/no.sock"), "{refused:#?}");
+    let missing_socket = format!("ssh://root@{}/run/no.sock", fixture.cluster.address("m1"));
+    let outcome = fixture.ctl("user", &["--host", &missing_socket, "node", "ls"]);
+    assert!(last_line(&outcome).contains("may not use /run/no.sock"), "{outcome:#?}");
 }

@@ -51,9 +51,9 @@ secrets:
 "#;
 
 /// A folder with the stack's files.
-struct Files(TempDir);
+struct StackDir(TempDir);
 
-impl Files {
+impl StackDir {
     fn new() -> Self {
         let files = Self(TempDir::new().expect("a folder"));
         files.write("settings", "colour=blue\n");
@@ -71,39 +71,39 @@ impl Files {
     /// Runs `stack deploy -c compose.yaml FLAGS shop` in this folder.
     fn deploy(&self, cluster: &Cluster, flags: &str) -> Outcome {
         let line = format!("swarmctl stack deploy -c compose.yaml {flags} shop");
-        Outcome::of(cluster.shell_command("m1", &line).current_dir(self.0.path()))
+        Outcome::run(cluster.shell_command("m1", &line).current_dir(self.0.path()))
     }
 }
 
 /// Names of all tasks that have a container.
 fn tasks(cluster: &Cluster, service: &str) -> Vec<String> {
-    cluster.containers_of(service).into_iter().map(|container| container.task).collect()
+    cluster.service_containers(service).into_iter().map(|container| container.task).collect()
 }
 
 #[test]
-fn a_deployed_stack_runs_as_its_file_says_and_rm_leaves_only_its_volumes() {
+fn deploy_matches_file_and_rm_keeps_only_volumes() {
     let cluster = Cluster::with_busybox(1, 1);
-    let shown = Files::new().deploy(&cluster, "").ok();
-    for made in ["network shop_front", "secret shop_token", "service shop_web"] {
-        assert!(shown.contains(&format!("Creating {made}")), "{shown}");
+    let output = StackDir::new().deploy(&cluster, "").ok();
+    for object in ["network shop_front", "secret shop_token", "service shop_web"] {
+        assert!(output.contains(&format!("Creating {object}")), "{output}");
     }
     assert_eq!(cluster.running("m1", "shop_web").len(), 2, "deploy has waited");
     let store = cluster.container("shop_store", "m1");
     assert_eq!(store.run("cat /run/secrets/token; ls -d /data").ok(), "open-sesame/data");
-    let web = &cluster.containers_of("shop_web")[0];
+    let web = &cluster.service_containers("shop_web")[0];
     assert_eq!(web.run("cat /etc/settings").ok(), "colour=blue");
     assert!(web.run("tr '\\0' '\\n' </proc/1/environ").ok().contains("GREETING=hello"));
     for (from, name) in [(&store, "web"), (web, "store"), (web, "db"), (web, "shop_store")] {
-        assert_eq!(from.resolve(name).map(|found| found.len()), Ok(1), "{name}");
+        assert_eq!(from.resolve(name).map(|addresses| addresses.len()), Ok(1), "{name}");
     }
     eventually("the page is published", || support::get(&cluster.address("w1"), 8090));
-    let listed = cluster.shell("m1", "swarmctl stack ls --format '{{.Name}} {{.Services}}'").ok();
-    assert_eq!(listed, "shop 2");
+    let output = cluster.shell("m1", "swarmctl stack ls --format '{{.Name}} {{.Services}}'").ok();
+    assert_eq!(output, "shop 2");
     let services = "swarmctl stack services --format '{{.Name}} {{.Replicas}} {{.Ports}}' shop";
     let services = cluster.shell("m1", services).ok();
     assert_eq!(services, "shop_store 1/1 \nshop_web 2/2 *:8090->80/tcp");
-    let shown = cluster.shell("m1", "swarmctl stack ps --format '{{.Name}}' shop").ok();
-    assert_eq!(shown, "shop_store.1\nshop_web.1\nshop_web.2");
+    let output = cluster.shell("m1", "swarmctl stack ps --format '{{.Name}}' shop").ok();
+    assert_eq!(output, "shop_store.1\nshop_web.1\nshop_web.2");
     cluster.shell("m1", "swarmctl stack rm shop").ok();
     for list in ["stack ls", "service ls", "secret ls", "config ls"] {
         let line = format!("swarmctl {list} --format x");
@@ -115,23 +115,23 @@ fn a_deployed_stack_runs_as_its_file_says_and_rm_leaves_only_its_volumes() {
     );
     assert_eq!(cluster.shims(), [0; 0], "rm has waited");
     assert_eq!(cluster.shell("m1", "swarmctl volume ls -q").ok(), "shop_data");
-    let nothing = cluster.shell("m1", "swarmctl stack rm shop");
-    assert!(nothing.stderr.contains("Nothing found in stack: shop"), "{nothing:?}");
+    let outcome = cluster.shell("m1", "swarmctl stack rm shop");
+    assert!(outcome.stderr.contains("Nothing found in stack: shop"), "{outcome:?}");
 }
 
 #[test]
-fn a_second_deploy_touches_only_what_has_changed() {
+fn redeploy_updates_only_changed_services() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     files.deploy(&cluster, "-q").ok();
     let (web, store) = (tasks(&cluster, "shop_web"), tasks(&cluster, "shop_store"));
-    let shown = files.deploy(&cluster, "-q").ok();
-    assert!(shown.contains("Service shop_web is unchanged"), "{shown}");
+    let output = files.deploy(&cluster, "-q").ok();
+    assert!(output.contains("Service shop_web is unchanged"), "{output}");
     assert_eq!((tasks(&cluster, "shop_web"), tasks(&cluster, "shop_store")), (web, store.clone()));
     let mut command = cluster.shell_command("m1", "swarmctl stack deploy -q -c compose.yaml shop");
-    Outcome::of(command.current_dir(files.0.path()).env("GREETING", "good day")).ok();
+    Outcome::run(command.current_dir(files.0.path()).env("GREETING", "good day")).ok();
     eventually("all its tasks have the new environment", || {
-        cluster.containers_of("shop_web").iter().try_for_each(|container| {
+        cluster.service_containers("shop_web").iter().try_for_each(|container| {
             let environment = container.run("tr '\\0' '\\n' </proc/1/environ").stdout;
             let new = environment.contains("GREETING=good day");
             if new { Ok(()) } else { Err(format!("{container:?}: {environment}")) }
@@ -141,9 +141,9 @@ fn a_second_deploy_touches_only_what_has_changed() {
 }
 
 #[test]
-fn services_that_are_no_longer_in_the_file_go_only_when_asked() {
+fn removes_obsolete_services_only_with_prune() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     let two = "services:\n  a: {image: busybox, command: sleep 1000, stop_signal: KILL}\n";
     let b = "  b: {image: busybox, command: sleep 1000, stop_signal: KILL}\n";
     files.write("compose.yaml", &format!("{two}{b}"));
@@ -153,19 +153,19 @@ fn services_that_are_no_longer_in_the_file_go_only_when_asked() {
     files.deploy(&cluster, "-d").ok();
     let names = "swarmctl service ls --format '{{.Name}}'";
     assert_eq!(cluster.shell("m1", names).ok(), "shop_a\nshop_b");
-    let shown = files.deploy(&cluster, "-d --prune").ok();
-    assert!(shown.contains("Removing service shop_b"), "{shown}");
+    let output = files.deploy(&cluster, "-d --prune").ok();
+    assert!(output.contains("Removing service shop_b"), "{output}");
     assert_eq!(cluster.shell("m1", names).ok(), "shop_a");
     eventually("its container is gone", || {
-        let left = tasks(&cluster, "shop_b");
-        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        let remaining = tasks(&cluster, "shop_b");
+        if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
 }
 
 #[test]
-fn a_file_that_cannot_be_carried_out_is_refused_whole_with_the_line_that_is_wrong() {
+fn invalid_file_is_rejected_atomically_with_location() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     let cases = [
         ("    colour: blue\n", "compose.yaml:5:5: services.web.colour"),
         ("    mem_limit: 1g\n", "compose.yaml:5:5: services.web.mem_limit"),
@@ -180,20 +180,20 @@ fn a_file_that_cannot_be_carried_out_is_refused_whole_with_the_line_that_is_wron
         ("    deploy: {resources: {limits: {memory: 1m}}}\n", "at least 4MiB"),
     ];
     let head = "services:\n  ok: {image: busybox}\n  web:\n    image: busybox\n";
-    for (line, wanted) in cases {
+    for (line, expected) in cases {
         files.write("compose.yaml", &format!("{head}{line}networks: {{net: {{}}}}\n"));
-        let refused = files.deploy(&cluster, "").refused();
-        assert!(refused.contains(wanted), "{line}: {refused}");
+        let error = files.deploy(&cluster, "").failure();
+        assert!(error.contains(expected), "{line}: {error}");
     }
     let external = "networks: {net: {external: true}}\nsecrets: {key: {external: true}}\n";
     files.write(
         "compose.yaml",
         &format!("{head}    networks: [net]\n    secrets: [key]\n{external}"),
     );
-    let refused = files.deploy(&cluster, "");
-    assert_eq!(refused.code, Some(1), "{refused:?}");
-    assert!(refused.stderr.contains("network \"net\" is declared as external"), "{refused:?}");
-    assert!(refused.stderr.contains("secret \"key\" is declared as external"), "{refused:?}");
+    let outcome = files.deploy(&cluster, "");
+    assert_eq!(outcome.code, Some(1), "{outcome:?}");
+    assert!(outcome.stderr.contains("network \"net\" is declared as external"), "{outcome:?}");
+    assert!(outcome.stderr.contains("secret \"key\" is declared as external"), "{outcome:?}");
     for list in ["service ls", "secret ls", "config ls"] {
         let line = format!("swarmctl {list} --format x");
         assert_eq!(cluster.shell("m1", &line).ok(), "", "nothing was made: {list}");
@@ -205,9 +205,9 @@ fn a_file_that_cannot_be_carried_out_is_refused_whole_with_the_line_that_is_wron
 }
 
 #[test]
-fn ports_pass_between_services_and_changed_files_reach_them_in_one_deploy() {
+fn single_deploy_swaps_ports_and_updates_configs() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     let deploy = |blue: &str, green: &str, page: &str| {
         let serve = "command: [httpd, -f, -h, /w], stop_signal: KILL, configs: [{source: page, \
                      target: /w/index.html}]";
@@ -239,36 +239,36 @@ fn ports_pass_between_services_and_changed_files_reach_them_in_one_deploy() {
 }
 
 #[test]
-fn versions_of_a_config_go_when_no_service_can_be_brought_back_to_them() {
+fn prunes_config_versions_beyond_rollback_history() {
     /// Number of former versions of a service.
-    const KEPT: usize = 10;
+    const HISTORY_LIMIT: usize = 10;
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     let service = "{image: busybox, command: sleep 1000, stop_signal: KILL, configs: [page]}";
     let page = "configs: {page: {file: ./page}}";
     files.write("compose.yaml", &format!("services:\n  web: {service}\n{page}\n"));
-    for version in 1..=KEPT + 3 {
+    for version in 1..=HISTORY_LIMIT + 3 {
         files.write("page", &format!("{version}"));
         files.deploy(&cluster, "-d").ok();
     }
     eventually("the first versions are gone as soon as their tasks are", || {
         files.deploy(&cluster, "-d").ok();
         let names = cluster.shell("m1", "swarmctl config ls --format '{{.Name}}'").ok();
-        if names.lines().count() == KEPT + 1 { Ok(()) } else { Err(names) }
+        if names.lines().count() == HISTORY_LIMIT + 1 { Ok(()) } else { Err(names) }
     });
     cluster.shell("m1", "swarmctl service rollback --detach --to 3 shop_web").ok();
     eventually("the oldest version that is kept is back", || {
-        let containers = cluster.containers_of("shop_web");
-        let found = containers.iter().map(|c| c.run("cat /page").stdout);
-        let found: Vec<String> = found.collect();
-        if found == ["3"] { Ok(()) } else { Err(format!("{found:?}")) }
+        let containers = cluster.service_containers("shop_web");
+        let contents = containers.iter().map(|c| c.run("cat /page").stdout);
+        let contents: Vec<String> = contents.collect();
+        if contents == ["3"] { Ok(()) } else { Err(format!("{contents:?}")) }
     });
 }
 
 #[test]
-fn a_variable_without_value_is_warned_about_and_empty() {
+fn unset_variable_warns_and_expands_to_empty() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     let file = "services:\n  a:\n    image: busybox\n    command: sleep 1000\n    \
                 stop_signal: KILL\n    environment: {A: \"<$NO_SUCH_VARIABLE>\"}\n";
     files.write("compose.yaml", file);
@@ -282,31 +282,31 @@ fn a_variable_without_value_is_warned_about_and_empty() {
 }
 
 #[test]
-fn config_shows_the_files_merged_without_a_daemon() {
-    let files = Files::new();
+fn config_prints_merged_files_without_daemon() {
+    let files = StackDir::new();
     files.write("more.yaml", "services:\n  web:\n    environment: {EXTRA: \"1\"}\n");
     let mut command = std::process::Command::new(support::binary("swarmctl"));
     command.args(["-H", "unix:///nowhere", "stack", "config"]);
     command.args(["-c", "compose.yaml", "-c", "more.yaml"]).env("GREETING", "hi");
-    let shown = Outcome::of(command.current_dir(files.0.path())).ok();
-    for wanted in ["GREETING: hi", "EXTRA: \"1\"", "replicas: 2", "8090"] {
-        assert!(shown.contains(wanted), "{wanted}: {shown}");
+    let output = Outcome::run(command.current_dir(files.0.path())).ok();
+    for expected in ["GREETING: hi", "EXTRA: \"1\"", "replicas: 2", "8090"] {
+        assert!(output.contains(expected), "{expected}: {output}");
     }
-    assert!(!shown.contains("open-sesame"), "{shown}");
+    assert!(!output.contains("open-sesame"), "{output}");
 }
 
 #[test]
-fn a_stack_that_cannot_run_says_why_when_its_time_is_up() {
+fn deploy_reports_why_stack_did_not_converge() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     let file = "services:\n  a:\n    image: busybox\n    command: sleep 1000\n    deploy: \
                 {placement: {constraints: [\"node.labels.x == y\"]}}\n";
     files.write("compose.yaml", file);
     let failed = files.deploy(&cluster, "--timeout 2s");
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    let why = "shop_a: 0 out of 1 tasks run: no suitable node (scheduling constraints not \
+    let expected = "shop_a: 0 out of 1 tasks run: no suitable node (scheduling constraints not \
                satisfied on 1 node)";
-    assert!(failed.stderr.contains(why), "{failed:?}");
+    assert!(failed.stderr.contains(expected), "{failed:?}");
     let crash = "services:\n  a:\n    image: busybox\n    command: sh -c 'exit 9'\n    deploy: \
                  {restart_policy: {delay: 10ms}}\n";
     files.write("compose.yaml", crash);
@@ -316,9 +316,9 @@ fn a_stack_that_cannot_run_says_why_when_its_time_is_up() {
 }
 
 #[test]
-fn what_only_this_cluster_can_do_is_deployed_from_a_file_too() {
+fn deploys_compose_extensions() {
     let cluster = Cluster::with_busybox(1, 0);
-    let files = Files::new();
+    let files = StackDir::new();
     files.write(
         "compose.yaml",
         r#"
@@ -341,12 +341,12 @@ services:
     );
     files.deploy(&cluster, "-q").ok();
     cluster.wait_running("m1", "shop_busy", 2);
-    let shown = |service| {
+    let inspect = |service| {
         cluster.shell("m1", &format!("swarmctl service inspect --pretty shop_{service}")).ok()
     };
-    let nightly = shown("nightly");
+    let nightly = inspect("nightly");
     assert!(nightly.contains("30 2 * * * Europe/Berlin"), "{nightly}");
-    assert!(cluster.containers_of("shop_nightly").is_empty(), "it is not its time");
+    assert!(cluster.service_containers("shop_nightly").is_empty(), "it is not its time");
     // Another deploy does not reset the number of tasks that the load has required.
     cluster.shell("m1", "swarmctl service scale -d shop_busy=3").ok();
     cluster.wait_running("m1", "shop_busy", 3);
@@ -354,6 +354,6 @@ services:
     assert_eq!(cluster.running("m1", "shop_busy").len(), 3);
     cluster.wait_running("m1", "shop_single", 1);
     files.write("compose.yaml", "services: {a: {image: busybox, deploy: {x-schedule: never}}}");
-    let refused = files.deploy(&cluster, "-q").refused();
-    assert!(refused.contains("invalid schedule \"never\""), "{refused}");
+    let error = files.deploy(&cluster, "-q").failure();
+    assert!(error.contains("invalid schedule \"never\""), "{error}");
 }

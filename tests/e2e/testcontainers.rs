@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use support::{Cluster, Outcome, eventually, postgres, program, workspace};
+use support::{Cluster, Outcome, eventually, find_tool, postgres, workspace};
 
 #[test]
-fn a_test_of_others_gets_a_database_in_a_container_and_leaves_nothing() {
-    let Some(python) = program("testcontainers/bin/python") else { return };
+fn starts_database_container_and_cleans_up() {
+    let Some(python) = find_tool("testcontainers/bin/python") else { return };
     let Some(image) = postgres() else { return };
-    let cluster = Cluster::apart(1);
+    let cluster = Cluster::unjoined(1);
     cluster.ctl("m1", &["image", "load", "-q", "-i", &image.display().to_string()]).ok();
     let mut test = Command::new(python);
     test.arg(workspace().join("tests/e2e/testcontainers/database.py"));
@@ -16,9 +16,9 @@ fn a_test_of_others_gets_a_database_in_a_container_and_leaves_nothing() {
     // Published ports are those of the lab's host, and what removes forgotten containers is an image from the internet.
     test.env("TESTCONTAINERS_HOST_OVERRIDE", cluster.address("m1"));
     test.env("TESTCONTAINERS_RYUK_DISABLED", "true");
-    assert_eq!(Outcome::of(&mut test).ok(), "500500");
+    assert_eq!(Outcome::run(&mut test).ok(), "500500");
     eventually("its container is gone", || match cluster.shims() {
-        none if none.is_empty() => Ok(()),
-        some => Err(format!("{some:?}")),
+        shims if shims.is_empty() => Ok(()),
+        shims => Err(format!("{shims:?}")),
     });
 }

@@ -6,14 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::{Cluster, Outcome, binary, eventually, program, workspace};
+use support::{Cluster, Outcome, binary, eventually, find_tool, workspace};
 use tempfile::TempDir;
 
 /// A stream of events that is silent for so long has ended.
-const SILENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `swarmctl ui` while it runs.
-struct Page {
+struct WebUi {
     process: Child,
     /// As it is printed.
     link: String,
@@ -23,14 +23,14 @@ struct Page {
     page_key: String,
 }
 
-impl Drop for Page {
+impl Drop for WebUi {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-impl Page {
+impl WebUi {
     /// Starts it, without using its link.
     fn serve(command: &mut Command) -> Self {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
@@ -45,24 +45,24 @@ impl Page {
 
     /// Starts it and logs in.
     fn open(command: &mut Command) -> Self {
-        let mut page = Self::serve(command);
-        let (head, body) = page.ask("GET", &page.path(), &[], "").expect("the link lets in");
+        let mut ui = Self::serve(command);
+        let (head, body) = ui.request("GET", &ui.login_path(), &[], "").expect("the link lets in");
         let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
         let cookie = cookie.and_then(|cookie| cookie.split(';').next()).expect("a cookie");
-        page.cookie = cookie.to_owned();
+        ui.cookie = cookie.to_owned();
         let key = body.split("data-page-key=\"").nth(1).and_then(|rest| rest.split('"').next());
-        key.unwrap_or("1").clone_into(&mut page.page_key);
-        page
+        key.unwrap_or("1").clone_into(&mut ui.page_key);
+        ui
     }
 
     /// That of the link.
-    fn path(&self) -> String {
+    fn login_path(&self) -> String {
         self.link.split_once(&self.host).expect("it has the address").1.to_owned()
     }
 
     fn send(&self, method: &str, path: &str, headers: &[&str], body: &str) -> TcpStream {
         let mut stream = TcpStream::connect(&self.host).expect("it listens");
-        stream.set_read_timeout(Some(SILENCE)).expect("a deadline");
+        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("a deadline");
         let mut head = format!("{method} {path} HTTP/1.0\r\nCookie: {}\r\n", self.cookie);
         if !headers.iter().any(|header| header.starts_with("Host:")) {
             head += &format!("Host: {}\r\n", self.host);
@@ -76,27 +76,27 @@ impl Page {
     }
 
     /// Head and body of an answer, or the status of a refusal.
-    fn ask(
+    fn request(
         &self,
         method: &str,
         path: &str,
         headers: &[&str],
         body: &str,
     ) -> Result<(String, String), String> {
-        let mut answer = String::new();
+        let mut response = String::new();
         let mut stream = self.send(method, path, headers, body);
-        stream.read_to_string(&mut answer).map_err(|error| error.to_string())?;
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or("no answer")?;
+        stream.read_to_string(&mut response).map_err(|error| error.to_string())?;
+        let (head, body) = response.split_once("\r\n\r\n").ok_or("no answer")?;
         let status = head.split(' ').nth(1).unwrap_or_default();
         if status == "200" { Ok((head.into(), body.into())) } else { Err(status.into()) }
     }
 
     fn get(&self, path: &str) -> String {
-        self.ask("GET", path, &[], "").expect("a page").1
+        self.request("GET", path, &[], "").expect("a page").1
     }
 
     /// Does something as the page's script does it.
-    fn act(&self, path: &str, body: &str) -> Result<String, String> {
+    fn post_action(&self, path: &str, body: &str) -> Result<String, String> {
         self.post(path, &self.page_key, body)
     }
 
@@ -104,84 +104,82 @@ impl Page {
         let key = format!("X-Swarm-Page: {page_key}");
         let origin = format!("Origin: http://{}", self.host);
         let kind = "Content-Type: application/x-www-form-urlencoded";
-        let answer = self.ask("POST", path, &[&origin, &key, kind], body);
-        answer.map(|(_, body)| body)
+        let response = self.request("POST", path, &[&origin, &key, kind], body);
+        response.map(|(_, body)| body)
     }
 }
 
 #[test]
-fn a_link_lets_one_browser_in_and_only_its_own_pages_change_something() {
+fn login_link_is_single_use_and_csrf_is_rejected() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.sleepers("web", "--replicas 2");
+    cluster.create_idle("web", "--replicas 2");
     cluster.wait_running("m1", "web", 2);
-    let page = Page::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    assert_eq!(page.ask("GET", &page.path(), &[], ""), Err("403".into()), "it was used");
-    let map = page.get("/");
+    let ui = WebUi::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    assert_eq!(ui.request("GET", &ui.login_path(), &[], ""), Err("403".into()), "it was used");
+    let map = ui.get("/");
     assert!(map.contains("aria-label=\"web.2, running\""), "{map}");
-    assert!(page.get("/service/web").contains("2/2"));
+    assert!(ui.get("/service/web").contains("2/2"));
 
-    let stranger = Page::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    assert_eq!(stranger.ask("GET", "/", &[], ""), Err("401".into()));
-    let renamed = page.ask("GET", "/", &["Host: evil.example"], "");
+    let unauthenticated = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    assert_eq!(unauthenticated.request("GET", "/", &[], ""), Err("401".into()));
+    let renamed = ui.request("GET", "/", &["Host: evil.example"], "");
     assert_eq!(renamed, Err("421".into()));
     let scale = "/service/web/scale";
     let foreign = ["Origin: http://evil.example", "X-Swarm-Page: 1"];
-    assert_eq!(page.ask("POST", scale, &foreign, "value=9"), Err("403".into()));
-    assert_eq!(page.ask("POST", scale, &[], "value=9"), Err("403".into()));
+    assert_eq!(ui.request("POST", scale, &foreign, "value=9"), Err("403".into()));
+    assert_eq!(ui.request("POST", scale, &[], "value=9"), Err("403".into()));
 
-    assert_eq!(page.act(scale, "value=3"), Ok("web is scaled to 3".into()));
+    assert_eq!(ui.post_action(scale, "value=3"), Ok("web is scaled to 3".into()));
     cluster.wait_running("m1", "web", 3);
     eventually("the page shows it", || {
-        let seen = page.get("/service/web");
-        if seen.contains("3/3") { Ok(()) } else { Err(seen) }
+        let html = ui.get("/service/web");
+        if html.contains("3/3") { Ok(()) } else { Err(html) }
     });
-    assert_eq!(page.act(scale, "value=many"), Err("422".into()));
-    assert_eq!(page.act("/service/web/remove", ""), Ok("web is removed".into()));
+    assert_eq!(ui.post_action(scale, "value=many"), Err("422".into()));
+    assert_eq!(ui.post_action("/service/web/remove", ""), Ok("web is removed".into()));
 }
 
 #[test]
-fn deploying_needs_the_page_key_and_cannot_read_local_files_or_variables() {
+fn deploy_requires_page_key_and_blocks_local_data() {
     let cluster = Cluster::with_busybox(1, 0);
-    let page = Page::open(cluster.ctl_command("m1", &["ui", "--no-open"]).env("LEAK", "hunter2"));
+    let ui = WebUi::open(cluster.ctl_command("m1", &["ui", "--no-open"]).env("LEAK", "hunter2"));
     let form = |file: &str| format!("stack=shop&step=deploy&file={}", file.replace(' ', "+"));
     let service = "services: {web: {image: busybox, environment: [LEAK, 'B=${LEAK}${HOME}']}}";
-    assert_eq!(page.post("/deploy", "1", &form(service)), Err("403".into()));
+    assert_eq!(ui.post("/deploy", "1", &form(service)), Err("403".into()));
     for source in ["file: /etc/passwd", "environment: PATH"] {
         let file = format!("{{{service}, configs: {{c: {{{source}}}}}}}");
-        assert_eq!(page.act("/deploy", &form(&file)), Err("422".into()), "{source}");
+        assert_eq!(ui.post_action("/deploy", &form(&file)), Err("422".into()), "{source}");
     }
-    page.act("/deploy", &form(service)).expect("it is deployed");
+    ui.post_action("/deploy", &form(service)).expect("it is deployed");
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
     let env = cluster.ctl("m1", &["service", "inspect", "-f", format, "shop_web"]).ok();
     assert_eq!(env, "[B= LEAK]");
-    assert!(!page.get("/service/shop_web").contains("LEAK"), "the cookie alone shows no spec");
-    page.act("/logout", "").expect("it logs out");
-    assert_eq!(page.ask("GET", "/", &[], ""), Err("401".into()));
+    assert!(!ui.get("/service/shop_web").contains("LEAK"), "the cookie alone shows no spec");
+    ui.post_action("/logout", "").expect("it logs out");
+    assert_eq!(ui.request("GET", "/", &[], ""), Err("401".into()));
 }
 
 #[test]
-fn a_compose_file_that_expands_to_gigabytes_hits_the_memory_limit() {
+fn compose_expansion_bomb_hits_memory_limit() {
     let cluster = Cluster::new(1, 0);
-    let page = Page::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    let ui = WebUi::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     // Each mount gets a copy of the volume's label.
     let mounts: Vec<String> = (0..1500).map(|index| format!("'data:/{index}'")).collect();
     let service = format!("services: {{web: {{image: i, volumes: [{}]}}}}", mounts.join(","));
     let volume = format!("volumes: {{data: {{labels: {{a: {}}}}}}}", "x".repeat(1 << 20));
     let body = format!("stack=shop&step=plan&file={service}%0A{volume}").replace(' ', "+");
     let headers = [
-        &format!("Origin: http://{}", page.host),
-        &format!("X-Swarm-Page: {}", page.page_key),
+        &format!("Origin: http://{}", ui.host),
+        &format!("X-Swarm-Page: {}", ui.page_key),
         "Content-Type: application/x-www-form-urlencoded",
     ];
     let mut response = String::new();
-    page.send("POST", "/deploy", &headers, &body)
-        .read_to_string(&mut response)
-        .expect("a response");
+    ui.send("POST", "/deploy", &headers, &body).read_to_string(&mut response).expect("a response");
     assert!(response.contains("its limits are 1024 MiB of memory"), "{response}");
 }
 
 #[test]
-fn the_login_link_reaches_the_browser_in_a_private_file() {
+fn login_link_is_passed_in_private_file() {
     let cluster = Cluster::new(1, 0);
     let home = TempDir::new().expect("a directory");
     let (opener, argument) = (home.path().join("xdg-open"), home.path().join("argument"));
@@ -190,48 +188,48 @@ fn the_login_link_reaches_the_browser_in_a_private_file() {
     std::fs::set_permissions(&opener, PermissionsExt::from_mode(0o755)).expect("executable");
     let mut command = cluster.ctl_command("m1", &["ui"]);
     let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap_or_default());
-    let page = Page::serve(command.env("PATH", path).env("TMPDIR", home.path()));
+    let ui = WebUi::serve(command.env("PATH", path).env("TMPDIR", home.path()));
     let file = eventually("the browser is started", || {
         let argument = std::fs::read_to_string(&argument).unwrap_or_default();
         if argument.is_empty() { Err("no argument yet".into()) } else { Ok(argument) }
     });
     assert!(!file.contains("key="), "{file}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(std::fs::read_to_string(&file).unwrap().contains(&page.link));
+    assert!(std::fs::read_to_string(&file).unwrap().contains(&ui.link));
 }
 
 #[test]
-fn a_page_that_is_looked_at_goes_on_with_another_manager_and_says_how_old_it_is() {
+fn live_view_survives_manager_failover_and_reports_staleness() {
     let flags = "--docker-api-tcp 0.0.0.0:2376";
     let cluster = Cluster::with_flags(3, 0, flags);
     let home = TempDir::new().expect("a folder");
     let create = "swarmctl client create --role admin anna";
-    Outcome::of(cluster.shell_command("m1", create).current_dir(home.path())).ok();
-    let ctl = |words: &[&str]| {
+    Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
+    let ctl = |args: &[&str]| {
         let mut command = Command::new(binary("swarmctl"));
-        command.args(words).current_dir(home.path()).env_remove("SWARM_HOST");
+        command.args(args).current_dir(home.path()).env_remove("SWARM_HOST");
         command.env("SWARM_CONFIG", home.path().join("config"));
         command
     };
-    Outcome::of(&mut ctl(&["context", "import", "anna", "anna.dockercontext"])).ok();
+    Outcome::run(&mut ctl(&["context", "import", "anna", "anna.dockercontext"])).ok();
     eventually("the client is served", || {
-        let outcome = Outcome::of(&mut ctl(&["--context", "anna", "node", "ls"]));
+        let outcome = Outcome::run(&mut ctl(&["--context", "anna", "node", "ls"]));
         if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
     });
-    let page = Page::open(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
-    let html = page.get("/services");
+    let ui = WebUi::open(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
+    let html = ui.get("/services");
     let state = html.split("data-state=\"").nth(1).and_then(|rest| rest.split('"').next());
     let path = format!("/live?page=/services&state={}", state.expect("a state"));
-    let events = BufReader::new(page.send("GET", &path, &[], ""));
+    let events = BufReader::new(ui.send("GET", &path, &[], ""));
     let mut data = events.lines().map(|line| line.expect("it goes on"));
-    let mut until = |what: &dyn Fn(&str) -> bool| data.by_ref().find(|line| what(line));
+    let mut until = |predicate: &dyn Fn(&str) -> bool| data.by_ref().find(|line| predicate(line));
     let is_fresh =
         |line: &str| line.starts_with("data: {\"age\":") && line.contains("\"why\":\"\"");
     until(&is_fresh).expect("it is confirmed");
     let leader = cluster.leader("m1").expect("a leader");
     let other = ["m1", "m2", "m3"].into_iter().find(|node| *node != leader).expect("another");
     let create = ["service", "create", "-d", "--name", "late", "busybox", "sleep", "1000"];
-    let help = |wish: &str| match wish {
+    let on_action = |action: &str| match action {
         "end the leader" => {
             cluster.lab().kill(&leader).expect("it runs");
             eventually("another manager leads", || {
@@ -243,11 +241,11 @@ fn a_page_that_is_looked_at_goes_on_with_another_manager_and_says_how_old_it_is(
         "start it again" => {
             cluster.lab().start(other).expect("it starts");
         }
-        _ => panic!("{wish}"),
+        _ => panic!("{action}"),
     };
-    let looked_at = Page::serve(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
-    if !drive("stay", &looked_at.link, &[], help) {
-        help("end the leader");
+    let browser_ui = WebUi::serve(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
+    if !run_browser("stay", &browser_ui.link, &[], on_action) {
+        on_action("end the leader");
     }
     until(&|line| line.contains("/service/late")).expect("the page shows it");
     until(&is_fresh).expect("it is confirmed again");
@@ -255,52 +253,59 @@ fn a_page_that_is_looked_at_goes_on_with_another_manager_and_says_how_old_it_is(
 
 /// What people do with the page, in their browser: see `ui/browser.py`. Whatever it asks for meanwhile, `help` does. Returns
 /// whether there is a browser.
-fn drive(scenario: &str, address: &str, more: &[&str], help: impl Fn(&str)) -> bool {
-    let Some(python) = program("browser/bin/python") else { return false };
-    let Some(browser) = program("chromium") else { return false };
+fn run_browser(
+    scenario: &str,
+    address: &str,
+    extra_args: &[&str],
+    on_action: impl Fn(&str),
+) -> bool {
+    let Some(python) = find_tool("browser/bin/python") else { return false };
+    let Some(browser) = find_tool("chromium") else { return false };
     let mut test = Command::new(python);
     test.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser);
-    test.args([scenario, address]).args(more).stdin(Stdio::null()).stdout(Stdio::piped());
+    test.args([scenario, address]).args(extra_args).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut test = test.spawn().expect("it starts");
-    let said = BufReader::new(test.stdout.take().expect("its output"));
-    said.lines().for_each(|line| help(&line.expect("a line")));
+    let stdout = BufReader::new(test.stdout.take().expect("its output"));
+    stdout.lines().for_each(|line| on_action(&line.expect("a line")));
     assert!(test.wait().expect("it ends").success(), "{scenario}: see its error above");
     true
 }
 
 #[test]
-fn people_see_tasks_move_follow_a_log_and_type_in_a_terminal() {
+fn browser_shows_rescheduling_logs_and_terminal() {
     let cluster = Cluster::with_busybox(1, 2);
     // Would be a script if the page took it for more than text.
-    let evil = "<img src=x onerror=alert(1)>";
-    let talk = format!("busybox sh -c 'while echo \"{evil}\"; do sleep 1; done'");
-    let flags = format!("--replicas 3 --label 'note={evil}'");
-    cluster.shell("m1", &format!("swarmctl service create -d --name talker {flags} {talk}")).ok();
+    let payload = "<img src=x onerror=alert(1)>";
+    let command = format!("busybox sh -c 'while echo \"{payload}\"; do sleep 1; done'");
+    let flags = format!("--replicas 3 --label 'note={payload}'");
+    cluster
+        .shell("m1", &format!("swarmctl service create -d --name talker {flags} {command}"))
+        .ok();
     cluster.wait_running("m1", "talker", 3);
-    let page = Page::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    drive("use", &page.link, &[], |wish| {
-        assert_eq!(wish, "cut w2");
+    let ui = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    run_browser("use", &ui.link, &[], |action| {
+        assert_eq!(action, "cut w2");
         cluster.lab().cut("w2").expect("a node");
     });
 }
 
 #[test]
-fn stacks_are_deployed_and_changed_and_nodes_drained_by_the_keyboard_alone() {
+fn browser_deploys_and_drains_with_keyboard_only() {
     let cluster = Cluster::with_busybox(1, 1);
-    let page = Page::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    drive("deploy", &page.link, &[], |wish| panic!("{wish}"));
+    let ui = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    run_browser("deploy", &ui.link, &[], |action| panic!("{action}"));
 }
 
 #[test]
-fn who_has_a_client_s_file_logs_in_at_a_manager() {
+fn browser_logs_in_with_client_context_file() {
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let home = TempDir::new().expect("a folder");
     let create = "swarmctl client create --role viewer guest";
-    Outcome::of(cluster.shell_command("m1", create).current_dir(home.path())).ok();
+    Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
     let file = home.path().join("guest.dockercontext").display().to_string();
     let address = format!("https://{}:8443/", cluster.address("m1"));
-    drive("log in", &address, &[&file], |wish| {
-        assert_eq!(wish, "revoke guest");
+    run_browser("log in", &address, &[&file], |action| {
+        assert_eq!(action, "revoke guest");
         cluster.ctl("m1", &["client", "revoke", "guest"]).ok();
     });
 }

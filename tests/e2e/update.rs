@@ -9,12 +9,12 @@ const JOURNAL: &str = "--mount type=volume,source=journal,target=/j busybox sh -
 
 /// Reads the volume by any running container.
 fn journal(cluster: &Cluster) -> Vec<String> {
-    let shown = eventually("a container shows the journal", || {
-        let all = cluster.containers_of("web");
-        let mut shown = all.iter().map(|container| container.run("cat /j/log"));
-        shown.find(|shown| shown.code == Some(0)).ok_or(format!("{all:?}"))
+    let output = eventually("a container shows the journal", || {
+        let all = cluster.service_containers("web");
+        let mut outcomes = all.iter().map(|container| container.run("cat /j/log"));
+        outcomes.find(|output| output.code == Some(0)).ok_or(format!("{all:?}"))
     });
-    shown.ok().lines().map(str::to_owned).collect()
+    output.ok().lines().map(str::to_owned).collect()
 }
 
 fn create(cluster: &Cluster, flags: &str) {
@@ -26,10 +26,10 @@ fn create(cluster: &Cluster, flags: &str) {
 }
 
 /// Updates the service so that each new task fails.
-const BREAK: &str = "swarmctl service update --args 'sh -c \"exit 1\"' web";
+const FAILING_UPDATE: &str = "swarmctl service update --args 'sh -c \"exit 1\"' web";
 
 #[test]
-fn stop_first_ends_the_old_task_before_the_new_one_starts() {
+fn stop_first_stops_old_task_before_starting_new() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--update-order stop-first");
     cluster.wait_running("m1", "web", 1);
@@ -38,7 +38,7 @@ fn stop_first_ends_the_old_task_before_the_new_one_starts() {
 }
 
 #[test]
-fn start_first_starts_the_new_task_before_the_old_one_ends() {
+fn start_first_starts_new_task_before_stopping_old() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--update-order start-first");
     cluster.wait_running("m1", "web", 1);
@@ -51,29 +51,29 @@ fn start_first_starts_the_new_task_before_the_old_one_ends() {
 }
 
 #[test]
-fn an_update_takes_no_more_tasks_at_once_than_its_parallelism() {
+fn update_respects_parallelism() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--replicas 6 --update-parallelism 2 --update-order stop-first");
     cluster.wait_running("m1", "web", 6);
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
     let log = journal(&cluster);
-    let (mut running, mut fewest) = (6, 6);
+    let (mut running, mut min_running) = (6, 6);
     for line in log.iter().skip_while(|line| !line.starts_with("stop")) {
         running += if line.starts_with("start") { 1 } else { -1 };
-        fewest = fewest.min(running);
+        min_running = min_running.min(running);
     }
     assert_eq!(running, 6, "{log:?}");
-    assert_eq!(fewest, 4, "two at once, not one, not three: {log:?}");
+    assert_eq!(min_running, 4, "two at once, not one, not three: {log:?}");
 }
 
 #[test]
-fn an_update_whose_tasks_fail_pauses_and_leaves_the_other_tasks_alone() {
+fn failed_update_pauses_and_keeps_remaining_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--replicas 4 --update-failure-action pause");
     cluster.wait_running("m1", "web", 4);
     // A task that has started lets the next slot begin after the delay, even if it fails soon.
     let flags = "update --update-monitor 5s --update-delay 5s ";
-    let failed = cluster.shell("m1", &BREAK.replace("update ", flags));
+    let failed = cluster.shell("m1", &FAILING_UPDATE.replace("update ", flags));
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("service update paused"), "{failed:?}");
     assert!(failed.stderr.contains("task: non-zero exit (1)"), "{failed:?}");
@@ -87,14 +87,15 @@ fn an_update_whose_tasks_fail_pauses_and_leaves_the_other_tasks_alone() {
 }
 
 #[test]
-fn an_update_whose_tasks_fail_goes_back_where_the_service_asks_for_that() {
+fn failed_update_rolls_back_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--replicas 3 --update-failure-action rollback");
     cluster.wait_running("m1", "web", 3);
-    let failed = cluster.shell("m1", &BREAK.replace("update ", "update --update-monitor 5s "));
+    let failed =
+        cluster.shell("m1", &FAILING_UPDATE.replace("update ", "update --update-monitor 5s "));
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    let why = "service rolled back: update rolled back due to failure";
-    assert!(failed.stderr.contains(why), "{failed:?}");
+    let expected = "service rolled back: update rolled back due to failure";
+    assert!(failed.stderr.contains(expected), "{failed:?}");
     cluster.wait_running("m1", "web", 3);
     let state = "swarmctl service inspect --format '{{.UpdateStatus.State}}' web";
     assert_eq!(cluster.shell("m1", state).ok(), "rollback_completed");
@@ -104,7 +105,7 @@ fn an_update_whose_tasks_fail_goes_back_where_the_service_asks_for_that() {
 }
 
 #[test]
-fn an_update_that_cannot_fail_too_often_goes_on() {
+fn failed_update_continues_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--replicas 2 --update-failure-action continue --restart-delay 10ms");
     cluster.wait_running("m1", "web", 2);
@@ -120,23 +121,23 @@ fn an_update_that_cannot_fail_too_often_goes_on() {
 }
 
 #[test]
-fn a_slip_in_the_image_or_the_command_takes_down_nothing() {
+fn invalid_image_or_command_keeps_old_task_running() {
     let cluster = Cluster::with_busybox(1, 0);
     let port = "--publish mode=host,published=8066,target=80";
     create(&cluster, port);
     cluster.wait_running("m1", "web", 1);
-    let before = cluster.containers_of("web")[0].task.clone();
-    for slip in [
+    let before = cluster.service_containers("web")[0].task.clone();
+    for typo in [
         "--image nosuch/app:2",
         "--args nosuchcommand",
         "--mount-add type=bind,source=/no/such,target=/x",
     ] {
-        let failed = cluster.shell("m1", &format!("swarmctl service update {slip} web"));
-        assert_eq!(failed.code, Some(1), "{slip}: {failed:?}");
-        assert!(failed.stderr.contains("service update paused"), "{slip}: {failed:?}");
+        let failed = cluster.shell("m1", &format!("swarmctl service update {typo} web"));
+        assert_eq!(failed.code, Some(1), "{typo}: {failed:?}");
+        assert!(failed.stderr.contains("service update paused"), "{typo}: {failed:?}");
         let running = cluster.running("m1", "web");
-        assert_eq!(running.len(), 1, "{slip}: {running:?}");
-        assert!(cluster.containers_of("web").iter().any(|c| c.task == before), "{slip}");
+        assert_eq!(running.len(), 1, "{typo}: {running:?}");
+        assert!(cluster.service_containers("web").iter().any(|c| c.task == before), "{typo}");
         cluster.shell("m1", "swarmctl service rollback web").ok();
     }
     // The new task gets the port when the old one has stopped.
@@ -145,7 +146,7 @@ fn a_slip_in_the_image_or_the_command_takes_down_nothing() {
 }
 
 #[test]
-fn whoever_waits_for_what_cannot_succeed_is_told_so() {
+fn create_fails_when_service_cannot_converge() {
     let cluster = Cluster::with_busybox(1, 0);
     let failing = "swarmctl service create --name bad --restart-delay 10ms busybox false";
     let failed = cluster.shell("m1", failing);
@@ -161,6 +162,6 @@ fn whoever_waits_for_what_cannot_succeed_is_told_so() {
     let failed = cluster.shell("m1", global);
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("/no/such"), "{failed:?}");
-    let listed = "swarmctl service ls --filter name=agent --format '{{.Replicas}}'";
-    assert_eq!(cluster.shell("m1", listed).ok(), "0/1");
+    let list = "swarmctl service ls --filter name=agent --format '{{.Replicas}}'";
+    assert_eq!(cluster.shell("m1", list).ok(), "0/1");
 }

@@ -6,12 +6,12 @@ use std::os::unix::fs::MetadataExt;
 use support::{Cluster, Container, eventually, get};
 
 /// The user id of a container's first process on the host.
-fn user(container: &Container) -> u32 {
+fn host_uid(container: &Container) -> u32 {
     fs::metadata(format!("/proc/{}", container.pid)).expect("it runs").uid()
 }
 
 #[test]
-fn a_service_with_users_of_its_own_serves_heals_and_rules_over_its_network_alone() {
+fn private_userns_supports_ports_health_checks_and_net_admin() {
     let cluster = Cluster::with_busybox(1, 0);
     // One service has a port below 1024, another user, a health check, names and the capability to change the network.
     let line = "ip link add left type veth peer name right && ip link set left up && \
@@ -24,7 +24,7 @@ fn a_service_with_users_of_its_own_serves_heals_and_rules_over_its_network_alone
     cluster.shell("m1", &create).ok();
     cluster.wait_running("m1", "site", 1);
     let first = cluster.container("site", "m1");
-    assert!(user(&first) >= 1 << 16, "{}", user(&first));
+    assert!(host_uid(&first) >= 1 << 16, "{}", host_uid(&first));
     let page = || get(&cluster.address("m1"), 8080);
     assert_eq!(eventually("it answers", page), "mine\n");
     // The container keeps running with the next daemon, which goes on with its health check.
@@ -40,36 +40,37 @@ fn a_service_with_users_of_its_own_serves_heals_and_rules_over_its_network_alone
     // The same volume is used without a user namespace.
     cluster.shell("m1", "swarmctl service update --userns host site").ok();
     let second = cluster.container("site", "m1");
-    assert_eq!(user(&second), 33, "as the server is told to run");
+    assert_eq!(host_uid(&second), 33, "as the server is told to run");
     assert_eq!(eventually("it answers", page), "mine\n");
     assert_eq!(second.run("stat -c %u:%g /www/index.html").ok(), "0:0");
 }
 
 #[test]
-fn the_cluster_decides_for_services_that_do_not_say() {
+fn cluster_default_applies_when_userns_is_unset() {
     let cluster = Cluster::with_busybox(1, 0);
     let info = |default: &str| {
-        let shown = cluster.shell("m1", "swarmctl info --format '{{.DefaultUserns}}'").ok();
-        assert_eq!(shown.trim(), default);
+        let output = cluster.shell("m1", "swarmctl info --format '{{.DefaultUserns}}'").ok();
+        assert_eq!(output.trim(), default);
     };
     cluster.shell("m1", "swarmctl update --default-userns host").ok();
     info("host");
-    cluster.sleepers("old", "");
+    cluster.create_idle("old", "");
     cluster.wait_running("m1", "old", 1);
     cluster.shell("m1", "swarmctl update --default-userns auto").ok();
     info("auto");
-    cluster.sleepers("new", "--replicas 2");
-    cluster.sleepers("needy", "--cap-add SYS_TIME");
-    cluster.sleepers("alone", "--network none");
+    cluster.create_idle("new", "--replicas 2");
+    cluster.create_idle("needy", "--cap-add SYS_TIME");
+    cluster.create_idle("alone", "--network none");
     for (service, count) in [("new", 2), ("needy", 1), ("alone", 1)] {
         cluster.wait_running("m1", service, count);
     }
-    let users = |service| cluster.containers_of(service).iter().map(user).collect::<Vec<_>>();
+    let users =
+        |service| cluster.service_containers(service).iter().map(host_uid).collect::<Vec<_>>();
     assert_eq!((users("old"), users("needy")), (vec![0], vec![0]));
     let new = users("new");
     assert!(new[0] != new[1] && !new.contains(&0), "{new:?}");
     assert_ne!(users("alone"), [0]);
-    let refused = "swarmctl service create --name no --userns private --cap-add SYS_TIME busybox";
-    let error = cluster.shell("m1", refused).refused();
+    let create = "swarmctl service create --name no --userns private --cap-add SYS_TIME busybox";
+    let error = cluster.shell("m1", create).failure();
     assert!(error.contains("capability CAP_SYS_TIME is for the host's users only"), "{error}");
 }

@@ -13,29 +13,29 @@ use support::{Cluster, eventually_within};
 const SERVICES: usize = 1_000;
 const CONTAINERS: usize = 500;
 /// How often each list is asked for.
-const TIMES: usize = 30;
+const REQUESTS: usize = 30;
 /// How long all containers may take to start.
-const PATIENCE: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// It has addresses for all containers.
-const NETWORK: &str = "swarmctl network create --subnet 10.64.0.0/16 net";
+const CREATE_NETWORK: &str = "swarmctl network create --subnet 10.64.0.0/16 net";
 
 fn main() {
-    let mut sizes = std::env::args().skip(1).map(|word| word.parse().expect("a number"));
+    let mut sizes = std::env::args().skip(1).map(|arg| arg.parse().expect("a number"));
     let services = sizes.next().unwrap_or(SERVICES);
     let containers = sizes.next().unwrap_or(CONTAINERS);
     let cluster = Cluster::with_busybox(1, 0);
-    let docker = Docker::at(&cluster.docker_socket("m1"));
-    println!("memory of the process that keeps its sockets\tMB\t{:.2}", keeper(&cluster));
-    cluster.shell("m1", NETWORK).ok();
-    cluster.sleepers("many", &format!("--network net --replicas {containers}"));
+    let docker = Docker::new(&cluster.docker_socket("m1"));
+    println!("memory of the process that keeps its sockets\tMB\t{:.2}", keeper_memory_mb(&cluster));
+    cluster.shell("m1", CREATE_NETWORK).ok();
+    cluster.create_idle("many", &format!("--network net --replicas {containers}"));
     for number in 1..services {
-        let made = docker.post("/services/create", &service(number)).expect("an answer");
-        assert_eq!(made.status, 201, "{}", made.body);
+        let response = docker.post("/services/create", &service(number)).expect("an answer");
+        assert_eq!(response.status, 201, "{}", response.body);
     }
-    eventually_within(PATIENCE, "all containers run", || {
+    eventually_within(START_TIMEOUT, "all containers run", || {
         match docker.get("/containers/json")?.body.as_array().map_or(0, Vec::len) {
-            all if all == containers => Ok(()),
-            some => Err(format!("{some} of {containers}")),
+            count if count == containers => Ok(()),
+            count => Err(format!("{count} of {containers}")),
         }
     });
     measure(&docker, &format!("list {services} services with their status"), "/services?status=1");
@@ -43,7 +43,7 @@ fn main() {
 }
 
 /// The memory of that process on m1.
-fn keeper(cluster: &Cluster) -> f64 {
+fn keeper_memory_mb(cluster: &Cluster) -> f64 {
     let process = cluster.process("m1", "swarmd-sockets").expect("it runs");
     let text = std::fs::read_to_string(format!("/proc/{process}/smaps_rollup")).expect("its share");
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).expect("its share");
@@ -78,14 +78,14 @@ fn service(number: usize) -> Value {
 }
 
 /// Prints the milliseconds of each answer.
-fn measure(docker: &Docker, what: &str, path: &str) {
+fn measure(docker: &Docker, label: &str, path: &str) {
     let time = |_| {
-        let begun = Instant::now();
-        let answer = docker.text(path).expect("an answer");
-        let time = begun.elapsed().as_secs_f64() * 1000.0;
-        assert!(answer.starts_with("HTTP/1.0 200 "), "{answer}");
+        let start = Instant::now();
+        let response = docker.get_raw(path).expect("an answer");
+        let time = start.elapsed().as_secs_f64() * 1000.0;
+        assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
         format!("{time:.1}")
     };
-    let times: Vec<String> = (0..TIMES).map(time).collect();
-    println!("{what}\tms\t{}", times.join(","));
+    let times: Vec<String> = (0..REQUESTS).map(time).collect();
+    println!("{label}\tms\t{}", times.join(","));
 }

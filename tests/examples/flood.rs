@@ -17,10 +17,10 @@ const WORKERS: [&str; 2] = ["w1", "w2"];
 const SESSION_STARTED: &str = "session opened";
 
 fn main() -> ExitCode {
-    let seconds = std::env::args().nth(1).map(|word| word.parse().expect("a number of seconds"));
+    let seconds = std::env::args().nth(1).map(|arg| arg.parse().expect("a number of seconds"));
     let duration = Duration::from_secs(seconds.unwrap_or(DEFAULT_SECONDS));
     let cluster = Cluster::with_flags(1, 2, "--docker-api-tcp 0.0.0.0:2376");
-    cluster.sleepers("idle", "--replicas 6");
+    cluster.create_idle("idle", "--replicas 6");
     cluster.wait_running("m1", "idle", 6);
     let flood = Flood::default();
     let viewer = flood.client(&cluster, "m1", "viewer", "viewer");

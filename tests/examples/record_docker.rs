@@ -15,8 +15,8 @@ fn main() {
         eprintln!("usage: record_docker SOCKET");
         std::process::exit(2);
     };
-    for (question, answer) in scenario::play(&Docker::at(Path::new(&socket)), SCENARIO) {
-        let shape = shape::shape(&answer.body);
-        println!("{}", json!({"get": question, "status": answer.status, "shape": shape}));
+    for (request, response) in scenario::run(&Docker::new(Path::new(&socket)), SCENARIO) {
+        let shape = shape::shape(&response.body);
+        println!("{}", json!({"get": request, "status": response.status, "shape": shape}));
     }
 }

@@ -6,46 +6,47 @@
 
 use std::time::{Duration, Instant};
 
-use support::{Answers, Cluster, Container, Way, eventually, get, under_load};
+use support::{Cluster, Container, LoadReport, Target, eventually, get, under_load};
 
 const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
-const PER_SECOND: u32 = 1000;
+const REQUESTS_PER_SECOND: u32 = 1000;
 const PORT: u16 = 8097;
 const REPLICAS: usize = 3;
 /// How often a node is cut off.
-const CUTS: usize = 3;
+const PARTITIONS: usize = 3;
 const CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log /dev/stderr warn; \
     events { worker_connections 1024; } \
     http { access_log off; server { listen 80; return 200 ok; } }";
 
 fn main() {
-    let mut words = std::env::args().skip(1);
-    let updates: usize = words.next().and_then(|word| word.parse().ok()).expect("UPDATES ARCHIVE");
-    let archive = words.next().expect("UPDATES ARCHIVE");
+    let mut args = std::env::args().skip(1);
+    let updates: usize = args.next().and_then(|arg| arg.parse().ok()).expect("UPDATES ARCHIVE");
+    let archive = args.next().expect("UPDATES ARCHIVE");
     let cluster = Cluster::with_busybox(3, 1);
     cluster.ctl("m1", &["image", "load", "-q", "-i", &archive]).ok();
     let client = start(&cluster);
-    let ways = ways(&cluster, &client);
+    let routes = service_routes(&cluster, &client);
     for order in ["start-first", "stop-first"] {
-        let mut took = Vec::new();
-        let (answers, ()) = under_load(&ways, PER_SECOND, || {
-            took.extend((0..updates / 2).map(|_| update(&cluster, order)));
+        let mut durations = Vec::new();
+        let (stats, ()) = under_load(&routes, REQUESTS_PER_SECOND, || {
+            durations.extend((0..updates / 2).map(|_| update(&cluster, order)));
         });
-        let what = format!("{} updates, {order}", updates / 2);
-        tell(&what, &answers);
-        print(&format!("rolling update, {order}"), "s", &took);
+        let label = format!("{} updates, {order}", updates / 2);
+        report_load(&label, &stats);
+        print(&format!("rolling update, {order}"), "s", &durations);
     }
-    let (answers, took) = under_load(&ways, PER_SECOND, || drain(&cluster));
-    tell("a drained node", &answers);
-    print("a node is drained", "s", &[took]);
-    let cuts: Vec<f64> = (0..CUTS).map(|turn| lose(&cluster, turn)).collect();
-    print("a node is cut off until its tasks run elsewhere", "s", &cuts);
+    let (stats, elapsed) = under_load(&routes, REQUESTS_PER_SECOND, || drain(&cluster));
+    report_load("a drained node", &stats);
+    print("a node is drained", "s", &[elapsed]);
+    let failover_times: Vec<f64> =
+        (0..PARTITIONS).map(|round| measure_failover(&cluster, round)).collect();
+    print("a node is cut off until its tasks run elsewhere", "s", &failover_times);
 }
 
 fn start(cluster: &Cluster) -> Container {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.shell("m1", &format!("echo '{CONFIG}' | swarmctl config create nginx -")).ok();
-    cluster.sleepers("client", "--network net --constraint node.hostname==m1");
+    cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     let create = format!(
         "swarmctl service create -q --name web --network net --replicas {REPLICAS} \
          --publish {PORT}:80 --config source=nginx,target=/etc/nginx/nginx.conf \
@@ -58,46 +59,47 @@ fn start(cluster: &Cluster) -> Container {
     cluster.container("client", "m1")
 }
 
-fn ways<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Way<'c>> {
+fn service_routes<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = |node| format!("{}:{PORT}", cluster.address(node)).parse().unwrap();
-    let mut ways = NODES.map(|node| Way { from: None, to: published(node) }).to_vec();
+    let mut routes = NODES.map(|node| Target { from: None, to: published(node) }).to_vec();
     let address = eventually("its name", || client.resolve("web")).pop_first().unwrap();
-    let inner = Way { from: Some(client), to: format!("{address}:80").parse().unwrap() };
+    let vip_route = Target { from: Some(client), to: format!("{address}:80").parse().unwrap() };
     // Half of all goes there.
-    ways.extend(NODES.map(|_| inner.clone()));
-    ways
+    routes.extend(NODES.map(|_| vip_route.clone()));
+    routes
 }
 
 fn update(cluster: &Cluster, order: &str) -> f64 {
-    let begun = Instant::now();
+    let start = Instant::now();
     let command = format!("swarmctl service update -q --force --update-order {order} web");
     cluster.shell("m1", &command).ok();
-    begun.elapsed().as_secs_f64()
+    start.elapsed().as_secs_f64()
 }
 
 fn drain(cluster: &Cluster) -> f64 {
-    let begun = Instant::now();
+    let start = Instant::now();
     cluster.shell("m1", "swarmctl node update --availability drain --wait m2").ok();
-    let took = begun.elapsed().as_secs_f64();
+    let elapsed = start.elapsed().as_secs_f64();
     cluster.shell("m1", "swarmctl node update --availability active m2").ok();
-    took
+    elapsed
 }
 
 /// Cuts the worker off while it has tasks; seconds until as many run elsewhere.
-fn lose(cluster: &Cluster, turn: usize) -> f64 {
-    let name = format!("lost{turn}");
+fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
+    let name = format!("lost{round}");
     let tasks = 2 * NODES.len();
-    cluster.sleepers(&name, &format!("--replicas {tasks}"));
+    cluster.create_idle(&name, &format!("--replicas {tasks}"));
     cluster.wait_running("m1", &name, tasks);
-    let elsewhere = || cluster.hosts_of("m1", &name).iter().filter(|host| *host != "w1").count();
-    assert!(elsewhere() < tasks, "the worker has tasks");
-    let begun = Instant::now();
+    let on_other_nodes =
+        || cluster.task_hosts("m1", &name).iter().filter(|host| *host != "w1").count();
+    assert!(on_other_nodes() < tasks, "the worker has tasks");
+    let start = Instant::now();
     cluster.lab().cut("w1").expect("cut");
-    eventually("all run elsewhere", || match elsewhere() {
+    eventually("all run elsewhere", || match on_other_nodes() {
         count if count == tasks => Ok(()),
         count => Err(format!("{count} of {tasks}")),
     });
-    let took = begun.elapsed().as_secs_f64();
+    let elapsed = start.elapsed().as_secs_f64();
     cluster.lab().heal("w1").expect("heal");
     cluster.ctl("m1", &["service", "rm", &name]).ok();
     let ready = ["node", "ls", "--filter", "name=w1", "--format", "{{.Status}}"];
@@ -105,23 +107,23 @@ fn lose(cluster: &Cluster, turn: usize) -> f64 {
         "Ready" => Ok(()),
         other => Err(other.to_owned()),
     });
-    took
+    elapsed
 }
 
-fn tell(what: &str, answers: &Answers) {
-    println!("{what}: {answers}");
-    answers.failed.iter().take(20).for_each(|failure| println!("  {failure}"));
-    let mut times: Vec<Duration> = answers.times.clone();
+fn report_load(label: &str, stats: &LoadReport) {
+    println!("{label}: {stats}");
+    stats.failed.iter().take(20).for_each(|failure| println!("  {failure}"));
+    let mut times: Vec<Duration> = stats.latencies.clone();
     times.sort_unstable();
-    let late = times.get(times.len() * 99 / 100).copied().unwrap_or_default();
+    let p99 = times.get(times.len() * 99 / 100).copied().unwrap_or_default();
     #[expect(clippy::cast_precision_loss, reason = "a count far below 2^52")]
-    let failed = answers.failed.len() as f64;
-    print(&format!("requests lost by {what}"), "", &[failed]);
-    print(&format!("requests during {what}"), "/s", &[answers.rate()]);
-    print(&format!("an answer during {what}, p99"), "ms", &[late.as_secs_f64() * 1000.0]);
+    let failed = stats.failed.len() as f64;
+    print(&format!("requests lost by {label}"), "", &[failed]);
+    print(&format!("requests during {label}"), "/s", &[stats.rate()]);
+    print(&format!("an answer during {label}, p99"), "ms", &[p99.as_secs_f64() * 1000.0]);
 }
 
-fn print(what: &str, unit: &str, values: &[f64]) {
+fn print(label: &str, unit: &str, values: &[f64]) {
     let values: Vec<String> = values.iter().map(|value| format!("{value:.3}")).collect();
-    println!("{what}\t{unit}\t{}", values.join(","));
+    println!("{label}\t{unit}\t{}", values.join(","));
 }

@@ -13,7 +13,7 @@ use crate::command::{Outcome, binary};
 use crate::image::busybox;
 use crate::wait::eventually;
 
-static NEXT: AtomicU32 = AtomicU32::new(1);
+static NEXT_LAB_ID: AtomicU32 = AtomicU32::new(1);
 
 /// A cluster. It is removed when dropped.
 pub struct Cluster {
@@ -28,12 +28,12 @@ struct Options<'a> {
     managers: u8,
     workers: u8,
     /// The hosts form no cluster.
-    apart: bool,
+    no_cluster: bool,
     log_level: Option<&'a str>,
     /// Additional flags of the daemons.
     flags: &'a str,
     /// A folder with other programs than those under test.
-    programs: Option<&'a Path>,
+    bin_dir: Option<&'a Path>,
 }
 
 impl Cluster {
@@ -50,20 +50,20 @@ impl Cluster {
     }
 
     /// Like [`Self::with_busybox`], with the programs in the folder `programs`.
-    pub fn of_programs(managers: u8, workers: u8, programs: &Path) -> Self {
-        let programs = Some(programs);
-        let cluster = Self::start(&Options { managers, workers, programs, ..Options::default() });
+    pub fn with_binaries(managers: u8, workers: u8, bin_dir: &Path) -> Self {
+        let bin_dir = Some(bin_dir);
+        let cluster = Self::start(&Options { managers, workers, bin_dir, ..Options::default() });
         cluster.load_busybox("m1");
         cluster
     }
 
     /// Makes hosts whose daemons are in no cluster.
-    pub fn apart(hosts: u8) -> Self {
-        Self::start(&Options { managers: hosts, apart: true, ..Options::default() })
+    pub fn unjoined(hosts: u8) -> Self {
+        Self::start(&Options { managers: hosts, no_cluster: true, ..Options::default() })
     }
 
     /// Like [`Self::new`], with daemons that have this log level.
-    pub fn logging(managers: u8, workers: u8, level: &str) -> Self {
+    pub fn with_log_level(managers: u8, workers: u8, level: &str) -> Self {
         let log_level = Some(level);
         Self::start(&Options { managers, workers, log_level, ..Options::default() })
     }
@@ -71,27 +71,27 @@ impl Cluster {
     fn start(options: &Options<'_>) -> Self {
         // The folder must not be on a tmpfs, which overlayfs may not accept for its upper folders.
         let root = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder for the lab");
-        let name = format!("e2e{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!("e2e{}", NEXT_LAB_ID.fetch_add(1, Ordering::Relaxed));
         let mut up = Command::new(binary("swarmctl"));
         up.args(["lab", "up", "--name", &name]).env("SWARM_LAB_ROOT", root.path());
         up.args(["--managers", &options.managers.to_string()]);
         up.args(["--workers", &options.workers.to_string()]);
-        if options.apart {
+        if options.no_cluster {
             up.arg("--no-cluster");
         }
         if !options.flags.is_empty() {
-            up.arg("--swarmd").arg(flagged(root.path(), options.flags));
+            up.arg("--swarmd").arg(write_wrapper(root.path(), options.flags));
         }
-        if let Some(programs) = options.programs {
-            up.arg("--swarmd").arg(programs.join("swarmd"));
+        if let Some(bin_dir) = options.bin_dir {
+            up.arg("--swarmd").arg(bin_dir.join("swarmd"));
         }
         if let Some(level) = options.log_level {
             up.env("SWARMD_LOG", level);
         }
-        let outcome = Outcome::of(&mut up);
-        let lab = Labs::at(root.path()).open(&name);
+        let outcome = Outcome::run(&mut up);
+        let lab = Labs::with_root(root.path()).open(&name);
         if outcome.code != Some(0) || lab.is_err() {
-            let _ = Labs::at(root.path()).remove(&name, &|_| {});
+            let _ = Labs::with_root(root.path()).remove(&name, &|_| {});
             panic!("{}\n{}{}", outcome.line, outcome.stdout, outcome.stderr);
         }
         Self { name, root, lab: lab.expect("checked above") }
@@ -112,7 +112,7 @@ impl Cluster {
 
     /// Runs `swarmctl ARGS` on `node`.
     pub fn ctl(&self, node: &str, args: &[&str]) -> Outcome {
-        Outcome::of(&mut self.ctl_command(node, args))
+        Outcome::run(&mut self.ctl_command(node, args))
     }
 
     /// The command `swarmctl ARGS` on `node`, for tests that write its input or read its output while it runs.
@@ -126,10 +126,10 @@ impl Cluster {
     }
 
     /// Runs `swarmctl lab VERB --name THIS ARGS`.
-    pub fn lab_verb(&self, verb: &str, args: &[&str]) -> Outcome {
+    pub fn lab_command(&self, subcommand: &str, args: &[&str]) -> Outcome {
         let mut command = Command::new(binary("swarmctl"));
-        command.args(["lab", verb, "--name", &self.name]).args(args);
-        Outcome::of(command.env("SWARM_LAB_ROOT", self.root.path()))
+        command.args(["lab", subcommand, "--name", &self.name]).args(args);
+        Outcome::run(command.env("SWARM_LAB_ROOT", self.root.path()))
     }
 
     /// The lab of the cluster.
@@ -150,7 +150,7 @@ impl Cluster {
         // These addresses are between those of the managers and those of the workers.
         let address = std::net::Ipv4Addr::new(a, b, c, last + 40);
         self.lab.kill(node).expect("kill");
-        self.lab.readdress(node, address).expect("another address");
+        self.lab.set_address(node, address).expect("another address");
         address.to_string()
     }
 
@@ -167,12 +167,12 @@ impl Cluster {
 
     /// The leader, according to `node`.
     pub fn leader(&self, node: &str) -> Result<String, String> {
-        let listed =
+        let output =
             self.ctl(node, &["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]);
-        let leads = |line: &&str| line.ends_with(" Leader");
-        match listed.stdout.lines().find(leads).and_then(|line| line.split(' ').next()) {
+        let is_leader = |line: &&str| line.ends_with(" Leader");
+        match output.stdout.lines().find(is_leader).and_then(|line| line.split(' ').next()) {
             Some(name) => Ok(name.to_owned()),
-            None => Err(format!("{}{}", listed.stdout, listed.stderr)),
+            None => Err(format!("{}{}", output.stdout, output.stderr)),
         }
     }
 
@@ -190,8 +190,8 @@ impl Cluster {
     /// (task name, node) of the tasks of a service that run and are meant to run.
     pub fn running(&self, node: &str, service: &str) -> Vec<(String, String)> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}";
-        let listed = self.ctl(node, &["service", "ps", "--format", format, service]).stdout;
-        let mut running: Vec<(String, String)> = listed
+        let output = self.ctl(node, &["service", "ps", "--format", format, service]).stdout;
+        let mut running: Vec<(String, String)> = output
             .lines()
             .filter_map(|line| {
                 let fields: Vec<&str> = line.split('|').collect();
@@ -208,23 +208,23 @@ impl Cluster {
     pub fn wait_logged(&self, node: &str, service: &str, text: &str) -> String {
         eventually(&format!("{service} logs {text:?}"), || {
             let logs = self.ctl(node, &["service", "logs", service]);
-            let all = format!("{}{}", logs.stdout, logs.stderr);
-            if all.contains(text) { Ok(all) } else { Err(all) }
+            let output = format!("{}{}", logs.stdout, logs.stderr);
+            if output.contains(text) { Ok(output) } else { Err(output) }
         })
     }
 
     /// The process with that name on a node.
     pub fn process(&self, node: &str, name: &str) -> Result<i32, String> {
         let network = |path: String| std::fs::read_link(path).ok();
-        let own = self.lab().in_network(node, || network("/proc/thread-self/ns/net".into()));
-        let own = own.expect("the node is up");
+        let node_netns = self.lab().in_network(node, || network("/proc/thread-self/ns/net".into()));
+        let node_netns = node_netns.expect("the node is up");
         let pids = std::fs::read_dir("/proc").expect("/proc").flatten();
         let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        let is_it = |pid: &i32| {
-            let found = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            found.trim() == name && network(format!("/proc/{pid}/ns/net")) == own
+        let matches = |pid: &i32| {
+            let comm = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+            comm.trim() == name && network(format!("/proc/{pid}/ns/net")) == node_netns
         };
-        pids.find(is_it).ok_or_else(|| format!("no {name} runs on {node}"))
+        pids.find(matches).ok_or_else(|| format!("no {name} runs on {node}"))
     }
 
     /// Process ids of the shims of this cluster.
@@ -245,13 +245,13 @@ impl Cluster {
 }
 
 /// Makes a program that runs the daemon with additional flags.
-fn flagged(folder: &Path, flags: &str) -> PathBuf {
-    let program = folder.join("swarmd");
+fn write_wrapper(dir: &Path, flags: &str) -> PathBuf {
+    let wrapper = dir.join("swarmd");
     let script = format!("#!/bin/sh\nexec {} \"$@\" {flags}\n", binary("swarmd").display());
-    std::fs::write(&program, script).expect("a script for the daemon");
+    std::fs::write(&wrapper, script).expect("a script for the daemon");
     let executable = Permissions::from_mode(0o755);
-    std::fs::set_permissions(&program, executable).expect("it can be run");
-    program
+    std::fs::set_permissions(&wrapper, executable).expect("it can be run");
+    wrapper
 }
 
 impl Drop for Cluster {
@@ -259,7 +259,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.show_logs();
         }
-        if let Err(error) = Labs::at(self.root.path()).remove(&self.name, &|_| {}) {
+        if let Err(error) = Labs::with_root(self.root.path()).remove(&self.name, &|_| {}) {
             eprintln!("lab {}: {error}", self.name);
         }
     }

@@ -40,7 +40,7 @@ pub struct Outcome {
 
 impl Outcome {
     /// Runs `command` with an empty standard input.
-    pub fn of(command: &mut Command) -> Self {
+    pub fn run(command: &mut Command) -> Self {
         let line = format!("{command:?}");
         let output = command.stdin(Stdio::null()).output();
         Self::from_output(line, output.expect("the command starts"))
@@ -64,7 +64,7 @@ impl Outcome {
     }
 
     /// The one line on standard error. Panics if the command has succeeded.
-    pub fn refused(self) -> String {
+    pub fn failure(self) -> String {
         assert!(matches!(self.code, Some(code) if code != 0), "{self:#?}");
         let error = self.stderr.trim_end().to_owned();
         assert!(!error.is_empty() && !error.contains('\n'), "want one line: {self:#?}");

@@ -28,14 +28,14 @@ impl Container {
     pub fn run(&self, line: &str) -> Outcome {
         let mut command = Command::new("nsenter");
         command.args(["-t", &self.pid.to_string(), "-m", "-u", "-i", "-n", "-p", "-r", "-w"]);
-        let users = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user")).ok();
-        if users(&self.pid.to_string()) != users("self") {
+        let user_ns = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user")).ok();
+        if user_ns(&self.pid.to_string()) != user_ns("self") {
             // It may have a user namespace, outside of which its files would belong to nobody.
             command.arg("-U");
         }
         command.args(["--", "/bin/sh", "-c", line]);
         command.env_clear().env("PATH", "/bin:/sbin:/usr/bin:/usr/sbin");
-        Outcome::of(&mut command)
+        Outcome::run(&mut command)
     }
 
     /// Runs `work` in the container's network namespace, where it can open sockets.
@@ -53,10 +53,10 @@ impl Container {
 
     /// Its IPv4 addresses without loopback, in the order of its links.
     pub fn addresses(&self) -> Vec<String> {
-        let shown = self.run("ip -4 -o addr").ok();
-        let words = shown.lines().filter_map(|line| line.split_whitespace().nth(3));
-        let plain = words.filter_map(|word| word.split('/').next()).map(str::to_owned);
-        plain.filter(|address| !address.starts_with("127.")).collect()
+        let output = self.run("ip -4 -o addr").ok();
+        let cidrs = output.lines().filter_map(|line| line.split_whitespace().nth(3));
+        let addresses = cidrs.filter_map(|cidr| cidr.split('/').next()).map(str::to_owned);
+        addresses.filter(|address| !address.starts_with("127.")).collect()
     }
 
     /// Its only IPv4 address.
@@ -68,30 +68,30 @@ impl Container {
 
     /// The addresses of a name in the container, or the error of the resolver.
     pub fn resolve(&self, name: &str) -> Result<BTreeSet<String>, String> {
-        let answer = self.run(&format!("nslookup -type=a {name}"));
-        let all = format!("{}{}", answer.stdout, answer.stderr);
+        let result = self.run(&format!("nslookup -type=a {name}"));
+        let output = format!("{}{}", result.stdout, result.stderr);
         // The first address is that of the server.
-        let (_, found) = all.split_once("\n\n").unwrap_or_default();
-        let addresses = found.lines().filter_map(|line| line.strip_prefix("Address: "));
+        let (_, records) = output.split_once("\n\n").unwrap_or_default();
+        let addresses = records.lines().filter_map(|line| line.strip_prefix("Address: "));
         let addresses: BTreeSet<String> = addresses.map(str::to_owned).collect();
-        if addresses.is_empty() { Err(all) } else { Ok(addresses) }
+        if addresses.is_empty() { Err(output) } else { Ok(addresses) }
     }
 }
 
 impl Cluster {
     /// The running containers of a service, by task name.
-    pub fn containers_of(&self, service: &str) -> Vec<Container> {
+    pub fn service_containers(&self, service: &str) -> Vec<Container> {
         let nodes = self.lab().nodes().iter();
-        let mut found: Vec<Container> =
+        let mut containers: Vec<Container> =
             nodes.flat_map(|host| containers_on(self, &host.name, service)).collect();
-        found.sort_by(|a, b| a.task.cmp(&b.task));
-        found
+        containers.sort_by(|a, b| a.task.cmp(&b.task));
+        containers
     }
 
     /// Waits for a container of a service on a node.
     pub fn container(&self, service: &str, node: &str) -> Container {
         eventually(&format!("{service} has a container on {node}"), || {
-            let all = self.containers_of(service);
+            let all = self.service_containers(service);
             all.iter().find(|c| c.node == node).cloned().ok_or_else(|| format!("{all:?}"))
         })
     }

@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 impl Cluster {
     /// The path of a node's socket of Docker's API on this machine.
     pub fn docker_socket(&self, node: &str) -> PathBuf {
-        let own = self.lab().env(node).expect("a node of the lab");
-        Path::new(own.trim_start_matches("unix://")).with_file_name("docker.sock")
+        let control_socket = self.lab().env(node).expect("a node of the lab");
+        Path::new(control_socket.trim_start_matches("unix://")).with_file_name("docker.sock")
     }
 }
 
@@ -36,7 +36,7 @@ pub struct Docker {
 
 /// An answer.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answer {
+pub struct ApiResponse {
     /// The status code.
     pub status: u16,
     /// The body, or null if it is empty.
@@ -45,49 +45,49 @@ pub struct Answer {
 
 impl Docker {
     /// A client of the engine that listens on `socket`.
-    pub fn at(socket: &Path) -> Self {
+    pub fn new(socket: &Path) -> Self {
         Self { socket: socket.to_owned() }
     }
 
     /// Sends a GET request for `path`, whose query need not be encoded.
-    pub fn get(&self, path: &str) -> Result<Answer, String> {
+    pub fn get(&self, path: &str) -> Result<ApiResponse, String> {
         self.call("GET", path, &Value::Null)
     }
 
     /// Sends a POST request with `body`.
-    pub fn post(&self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub fn post(&self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call("POST", path, body)
     }
 
     /// The whole answer to a GET request for `path`, as it comes.
-    pub fn text(&self, path: &str) -> Result<String, String> {
+    pub fn get_raw(&self, path: &str) -> Result<String, String> {
         self.exchange("GET", path, &Value::Null)
     }
 
     fn exchange(&self, method: &str, path: &str, body: &Value) -> Result<String, String> {
-        let text = if body.is_null() { String::new() } else { body.to_string() };
+        let payload = if body.is_null() { String::new() } else { body.to_string() };
         // With HTTP/1.0 the answer is not chunked.
         let request = format!(
             "{method} /{VERSION}{} HTTP/1.0\r\nHost: docker\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n\r\n{text}",
-            encoded(path),
-            text.len()
+             Content-Length: {}\r\n\r\n{payload}",
+            percent_encode(path),
+            payload.len()
         );
         let exchange = || -> std::io::Result<String> {
             let mut stream = UnixStream::connect(&self.socket)?;
             stream.set_read_timeout(Some(TIMEOUT))?;
             stream.write_all(request.as_bytes())?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer)?;
-            Ok(answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response)?;
+            Ok(response)
         };
         exchange().map_err(|error| format!("{method} {path}: {error}"))
     }
 
-    fn call(&self, method: &str, path: &str, body: &Value) -> Result<Answer, String> {
-        let said = self.exchange(method, path, body)?;
-        let wrong = || format!("{method} {path}: no answer of HTTP: {said}");
-        let (head, body) = said.split_once("\r\n\r\n").ok_or_else(wrong)?;
+    fn call(&self, method: &str, path: &str, body: &Value) -> Result<ApiResponse, String> {
+        let raw = self.exchange(method, path, body)?;
+        let invalid = || format!("{method} {path}: no answer of HTTP: {raw}");
+        let (head, body) = raw.split_once("\r\n\r\n").ok_or_else(invalid)?;
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
         let body = match body.trim() {
             "" => Value::Null,
@@ -95,15 +95,16 @@ impl Docker {
                 serde_json::from_str(body).map_err(|error| format!("{path}: {error}: {body}"))?
             }
         };
-        Ok(Answer { status: status.ok_or_else(wrong)?, body })
+        Ok(ApiResponse { status: status.ok_or_else(invalid)?, body })
     }
 }
 
-fn encoded(path: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/?&=-_.~".contains(&byte);
-    let letter =
-        |byte: u8| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") };
-    path.bytes().map(letter).collect()
+fn percent_encode(path: &str) -> String {
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"/?&=-_.~".contains(&byte);
+    let encode_byte = |byte: u8| {
+        if is_unreserved(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }
+    };
+    path.bytes().map(encode_byte).collect()
 }
 
 #[cfg(test)]
@@ -111,9 +112,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_are_encoded() {
+    fn percent_encodes_filters() {
         assert_eq!(
-            encoded(r#"/x?filters={"a":["b c"]}&all=1"#),
+            percent_encode(r#"/x?filters={"a":["b c"]}&all=1"#),
             "/x?filters=%7B%22a%22%3A%5B%22b%20c%22%5D%7D&all=1"
         );
     }

@@ -14,7 +14,7 @@ use http_body_util::StreamBody;
 use swarm_api::{ListTasksRequest, WatchRequest};
 use swarm_budget::is_exceeded;
 use swarm_ca::{ClientFiles, JoinToken, anonymous_channel, fetch_root};
-use swarm_client::{Client, ask};
+use swarm_client::{Client, call};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -30,9 +30,9 @@ use crate::command::Outcome;
 use crate::wait::eventually;
 
 /// Pause of each attacking task between two attempts.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a stream is held before it is opened again.
-const HOLD: Duration = Duration::from_secs(5);
+const HOLD_TIME: Duration = Duration::from_secs(5);
 /// Incomplete anonymous requests, and the connections that carry them.
 const ANONYMOUS_REQUESTS: usize = 1000;
 const ANONYMOUS_CONNECTIONS: usize = 50;
@@ -99,7 +99,7 @@ impl Flood {
     pub fn client(&self, cluster: &Cluster, node: &str, name: &str, role: &str) -> Client {
         let directory = TempDir::new().expect("a directory");
         let line = format!("swarmctl client create --role {role} --output files {name}");
-        Outcome::of(cluster.shell_command("m1", &line).current_dir(directory.path())).ok();
+        Outcome::run(cluster.shell_command("m1", &line).current_dir(directory.path())).ok();
         let path = directory.path().join("files");
         let read = |file| std::fs::read_to_string(path.join(file)).expect("a client file");
         let files = ClientFiles::read(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
@@ -108,7 +108,7 @@ impl Flood {
             self.block_on(files.connect(&host, 2376)).map(drop).map_err(|error| error.to_string())
         });
         let _runtime = self.0.enter();
-        Client::over(move || {
+        Client::with_connector(move || {
             let (files, host) = (files.clone(), host.clone());
             async move { files.connect(&host, 2376).await }
         })
@@ -178,7 +178,7 @@ impl Flood {
                 if let Some(is_rejected) = response.await {
                     responses.count(is_rejected);
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         });
     }
@@ -200,7 +200,7 @@ async fn incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
 async fn watch(client: Client) -> Option<bool> {
     match client.watch().watch(WatchRequest::default()).await {
         Ok(_unread) => {
-            let _ = timeout(HOLD, std::future::pending::<()>()).await;
+            let _ = timeout(HOLD_TIME, std::future::pending::<()>()).await;
             Some(false)
         }
         Err(status) => is_exceeded(&status).then_some(true),
@@ -208,9 +208,9 @@ async fn watch(client: Client) -> Option<bool> {
 }
 
 async fn list_tasks(client: Client) -> Option<bool> {
-    match ask!(client, list_tasks, ListTasksRequest::default()) {
+    match call!(client, list_tasks, ListTasksRequest::default()) {
         Ok(_) => Some(false),
-        Err(swarm_client::CallError::Refused(status)) => Some(is_exceeded(&status)),
+        Err(swarm_client::CallError::Rejected(status)) => Some(is_exceeded(&status)),
         Err(_) => None,
     }
 }
@@ -222,6 +222,6 @@ async fn get(socket: PathBuf, path: String) -> Option<bool> {
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.ok()?;
-    let _ = timeout(HOLD, stream.read_to_end(&mut Vec::new())).await;
+    let _ = timeout(HOLD_TIME, stream.read_to_end(&mut Vec::new())).await;
     Some(status.ends_with(b"429"))
 }

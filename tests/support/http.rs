@@ -13,20 +13,20 @@ pub fn get(address: &str, port: u16) -> Result<String, String> {
 }
 
 /// The body of `http://PAGE`, with PAGE as in `shop.test/cart`, from the server on this address and port.
-pub fn fetch(address: &str, port: u16, page: &str) -> Result<String, String> {
-    let (host, path) = page.split_once('/').ok_or("want HOST/PATH")?;
+pub fn fetch(address: &str, port: u16, url: &str) -> Result<String, String> {
+    let (host, path) = url.split_once('/').ok_or("want HOST/PATH")?;
     let target = SocketAddr::new(address.parse().map_err(|e| format!("{address}: {e}"))?, port);
     let attempt = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         // With HTTP/1.0 the answer is not chunked.
         write!(stream, "GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     };
-    let answer = attempt().map_err(|e| format!("{target}: {e}"))?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
+    let response = attempt().map_err(|e| format!("{target}: {e}"))?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
     match head.split(' ').nth(1) {
         Some("200") => Ok(body.to_owned()),
         _ => Err(head.to_owned()),

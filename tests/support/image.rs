@@ -9,7 +9,7 @@ use crate::command::{Outcome, workspace};
 /// The path of an archive with busybox, which is made if it is missing.
 pub fn busybox() -> PathBuf {
     static ARCHIVE: OnceLock<PathBuf> = OnceLock::new();
-    ARCHIVE.get_or_init(|| make("busybox", "deploy/demo/busybox.sh")).clone()
+    ARCHIVE.get_or_init(|| build_archive("busybox", "deploy/demo/busybox.sh")).clone()
 }
 
 /// The path of an archive with a PostgreSQL server. None, with a message, if there is none to make it from.
@@ -18,10 +18,10 @@ pub fn postgres() -> Option<PathBuf> {
         eprintln!("skipped: PostgreSQL is not installed (cargo xtask setup)");
         return None;
     }
-    Some(make("postgres", "tests/images/postgres.sh"))
+    Some(build_archive("postgres", "tests/images/postgres.sh"))
 }
 
-fn make(name: &str, script: &str) -> PathBuf {
+fn build_archive(name: &str, script: &str) -> PathBuf {
     let dir = workspace().join("target").join("images");
     std::fs::create_dir_all(&dir).expect("target is writable");
     let archive = dir.join(format!("{name}.tar"));
@@ -29,8 +29,8 @@ fn make(name: &str, script: &str) -> PathBuf {
         return archive;
     }
     // Several test processes may make it at the same time. The last one replaces the others.
-    let part = dir.join(format!("{name}.{}.tar", std::process::id()));
-    Outcome::of(Command::new("sh").arg(workspace().join(script)).arg(&part)).ok();
-    std::fs::rename(&part, &archive).expect("both are in target");
+    let temp_path = dir.join(format!("{name}.{}.tar", std::process::id()));
+    Outcome::run(Command::new("sh").arg(workspace().join(script)).arg(&temp_path)).ok();
+    std::fs::rename(&temp_path, &archive).expect("both are in target");
     archive
 }

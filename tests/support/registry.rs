@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::command::Outcome;
-use crate::program::{Running, program};
+use crate::external::{BackgroundProcess, find_tool};
 use crate::wait::eventually;
 
 /// The address on the loopback interface of the host, so that images are pulled without TLS.
 pub const REGISTRY: &str = "127.0.0.1:5000";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The port that needs a login.
-const GUARDED_PORT: u16 = 5443;
+const AUTH_PORT: u16 = 5443;
 /// The line of htpasswd for the user "user" with the password "pass".
 const HTPASSWD: &str = "user:$2y$05$tZGoHlaHBFyyAqQn7X97GujvGhxPKfpKEOAPaN72rBNhovkAuNxIW\n";
 
@@ -25,13 +25,13 @@ const HTPASSWD: &str = "user:$2y$05$tZGoHlaHBFyyAqQn7X97GujvGhxPKfpKEOAPaN72rBNh
 pub struct Registry<'a> {
     cluster: &'a Cluster,
     node: String,
-    _server: Running,
+    _server: BackgroundProcess,
     storage: tempfile::TempDir,
 }
 
 /// A port with TLS and a login that serves the images of a registry. It is closed when dropped.
-pub struct Guarded {
-    _server: Running,
+pub struct AuthRegistry {
+    _server: BackgroundProcess,
     /// `HOST:PORT`, as in names of images.
     pub registry: String,
     /// Its self-signed certificate.
@@ -41,18 +41,18 @@ pub struct Guarded {
 impl<'a> Registry<'a> {
     /// Starts the registry on `node`. None, with a message, if it is not installed.
     pub fn start(cluster: &'a Cluster, node: &str) -> Option<Self> {
-        program("docker-registry")?;
+        find_tool("docker-registry")?;
         let storage = tempfile::tempdir().expect("a folder");
         let server = serve(cluster, node, storage.path(), "", &format!("addr: \"{REGISTRY}\""));
         let registry = Self { cluster, node: node.to_owned(), _server: server, storage };
-        eventually("the registry answers", || registry.ask("GET", "/v2/", "", &[]).map(drop));
+        eventually("the registry answers", || registry.request("GET", "/v2/", "", &[]).map(drop));
         Some(registry)
     }
 
     /// Opens the port with a login for "user" with the password "pass".
-    pub fn guarded(&self) -> Guarded {
+    pub fn with_auth(&self) -> AuthRegistry {
         let address = self.cluster.address(&self.node);
-        let registry = format!("{address}:{GUARDED_PORT}");
+        let registry = format!("{address}:{AUTH_PORT}");
         let key = rcgen::KeyPair::generate().expect("a key");
         let mut certificate = rcgen::CertificateParams::new([address.clone()]).expect("an address");
         // The certificate is made by `openssl req -x509`.
@@ -74,50 +74,57 @@ impl<'a> Registry<'a> {
         eventually("the guarded registry listens", || {
             self.cluster.lab().in_network(&self.node, connect).expect("the host is up").map(drop)
         });
-        Guarded { _server: server, registry, certificate_pem }
+        AuthRegistry { _server: server, registry, certificate_pem }
     }
 
     /// Pushes the image of a docker archive as `name:tag`. Returns the reference for pulling it.
     pub fn push(&self, archive: &Path, name: &str, tag: &str) -> String {
         let dir = tempfile::tempdir().expect("a folder");
-        Outcome::of(Command::new("tar").arg("-C").arg(dir.path()).arg("-xf").arg(archive)).ok();
+        Outcome::run(Command::new("tar").arg("-C").arg(dir.path()).arg("-xf").arg(archive)).ok();
         let manifest = fs::read(dir.path().join("manifest.json")).expect("a docker archive");
         let manifest: serde_json::Value = serde_json::from_slice(&manifest).expect("json");
-        let blob = |file: &serde_json::Value, kind: &str| {
+        let blob = |file: &serde_json::Value, media_type: &str| {
             let file = file.as_str().expect("a file name");
             let data = fs::read(dir.path().join(file)).expect("the archive holds it");
             // The names of the files in the archive are their digests.
             let digest = format!("sha256:{}", file.split('.').next().unwrap_or_default());
             self.upload(name, &digest, &data);
-            serde_json::json!({ "mediaType": kind, "size": data.len(), "digest": digest })
+            serde_json::json!({ "mediaType": media_type, "size": data.len(), "digest": digest })
         };
         let config = blob(&manifest[0]["Config"], "application/vnd.docker.container.image.v1+json");
         let layer = blob(&manifest[0]["Layers"][0], "application/vnd.oci.image.layer.v1.tar");
-        let kind = "application/vnd.oci.image.manifest.v1+json";
+        let media_type = "application/vnd.oci.image.manifest.v1+json";
         let body = serde_json::json!({
-            "schemaVersion": 2, "mediaType": kind, "config": config, "layers": [layer],
+            "schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer],
         });
         let path = format!("/v2/{name}/manifests/{tag}");
-        self.ask("PUT", &path, kind, body.to_string().as_bytes()).expect("the manifest is taken");
+        self.request("PUT", &path, media_type, body.to_string().as_bytes())
+            .expect("the manifest is taken");
         format!("{REGISTRY}/{name}:{tag}")
     }
 
     fn upload(&self, name: &str, digest: &str, data: &[u8]) {
-        let start = self.ask("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
+        let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
         let head = start.expect("an upload starts");
         let header = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
         let location = head.lines().find(header).expect("where to put it");
         let location = location.split_once(": ").expect("a header").1;
         let path = location.trim_start_matches(&format!("http://{REGISTRY}"));
         let path = format!("{path}&digest={digest}");
-        self.ask("PUT", &path, "application/octet-stream", data).expect("the blob is taken");
+        self.request("PUT", &path, "application/octet-stream", data).expect("the blob is taken");
     }
 
     /// The headers of the answer to a request. Panics if the request has failed.
-    fn ask(&self, method: &str, path: &str, kind: &str, body: &[u8]) -> Result<String, String> {
+    fn request(
+        &self,
+        method: &str,
+        path: &str,
+        content_type: &str,
+        body: &[u8],
+    ) -> Result<String, String> {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {REGISTRY}\r\nConnection: close\r\nContent-Type: \
-             {kind}\r\nContent-Length: {}\r\n\r\n",
+             {content_type}\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
         let exchange = || -> std::io::Result<String> {
@@ -125,26 +132,32 @@ impl<'a> Registry<'a> {
             stream.set_read_timeout(Some(TIMEOUT))?;
             stream.write_all(head.as_bytes())?;
             stream.write_all(body)?;
-            let mut answer = Vec::new();
-            stream.read_to_end(&mut answer)?;
-            Ok(String::from_utf8_lossy(&answer).into_owned())
+            let mut response = Vec::new();
+            stream.read_to_end(&mut response)?;
+            Ok(String::from_utf8_lossy(&response).into_owned())
         };
-        let answer = self.cluster.lab().in_network(&self.node, exchange).expect("the host is up");
-        let answer = answer.map_err(|error| error.to_string())?;
-        let status = answer.split(' ').nth(1).unwrap_or_default();
-        if status.starts_with('2') { Ok(answer) } else { Err(answer) }
+        let response = self.cluster.lab().in_network(&self.node, exchange).expect("the host is up");
+        let response = response.map_err(|error| error.to_string())?;
+        let status = response.split(' ').nth(1).unwrap_or_default();
+        if status.starts_with('2') { Ok(response) } else { Err(response) }
     }
 }
 
 /// Starts the program on a host. `http` and `more` are parts of its configuration.
-fn serve(cluster: &Cluster, node: &str, storage: &Path, more: &str, http: &str) -> Running {
-    let config = storage.join(format!("config-{}.yml", more.len()));
+fn serve(
+    cluster: &Cluster,
+    node: &str,
+    storage: &Path,
+    extra: &str,
+    http: &str,
+) -> BackgroundProcess {
+    let config = storage.join(format!("config-{}.yml", extra.len()));
     let text = format!(
         "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nhttp: {{{http}}}\n\
-         storage: {{filesystem: {{rootdirectory: {}}}}}\n{more}\n",
+         storage: {{filesystem: {{rootdirectory: {}}}}}\n{extra}\n",
         storage.join("data").display()
     );
     fs::write(&config, text).expect("writable");
     let mut command = cluster.lab().command(node, "docker-registry").expect("the host is up");
-    Running::start(command.arg("serve").arg(&config))
+    BackgroundProcess::start(command.arg("serve").arg(&config))
 }

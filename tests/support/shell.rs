@@ -12,7 +12,7 @@ const WEB: &str =
 impl Cluster {
     /// Runs a shell command on this machine. In it, `swarmctl` talks to `node`.
     pub fn shell(&self, node: &str, line: &str) -> Outcome {
-        Outcome::of(&mut self.shell_command(node, line))
+        Outcome::run(&mut self.shell_command(node, line))
     }
 
     /// The shell command, which is not started yet.
@@ -26,17 +26,17 @@ impl Cluster {
             .env("PATH", format!("{dir}:{path}"))
             .env("SWARM_HOST", self.lab().env(node).expect("a node of the lab"))
             .env("SWARM_LAB", self.lab().name())
-            .env("SWARM_LAB_ROOT", self.lab().folder().parent().expect("the root of labs"));
+            .env("SWARM_LAB_ROOT", self.lab().dir().parent().expect("the root of labs"));
         command
     }
 
     /// Runs `service create -d FLAGS` on m1, for idle tasks that end at once when they are stopped.
-    pub fn sleepers(&self, name: &str, flags: &str) {
+    pub fn create_idle(&self, name: &str, flags: &str) {
         self.start_service(name, flags, "busybox sleep 1000");
     }
 
     /// Runs `service create -d FLAGS` on m1, for tasks that serve their hostname on port 80.
-    pub fn web(&self, name: &str, flags: &str) {
+    pub fn create_web(&self, name: &str, flags: &str) {
         self.start_service(name, flags, WEB);
     }
 

@@ -31,16 +31,16 @@ impl Cluster {
     pub fn tasks(&self, node: &str, service: &str) -> Vec<TaskRow> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}|{{.Error}}";
         let args = ["service", "ps", "--no-trunc", "--format", format, service];
-        let listed = self.ctl(node, &args).stdout;
-        listed.lines().filter_map(row).collect()
+        let output = self.ctl(node, &args).stdout;
+        output.lines().filter_map(parse_row).collect()
     }
 
     /// Waits until a task of the service has an error that contains `text`. Returns that task.
     pub fn wait_error(&self, node: &str, service: &str, text: &str) -> TaskRow {
         eventually(&format!("a task of {service} says {text:?}"), || {
             let tasks = self.tasks(node, service);
-            let found = tasks.iter().find(|t| t.error.contains(text)).cloned();
-            found.ok_or_else(|| format!("{tasks:#?}"))
+            let task = tasks.iter().find(|t| t.error.contains(text)).cloned();
+            task.ok_or_else(|| format!("{tasks:#?}"))
         })
     }
 
@@ -48,13 +48,13 @@ impl Cluster {
     pub fn wait_state(&self, node: &str, service: &str, state: &str) -> TaskRow {
         eventually(&format!("a task of {service} is {state}"), || {
             let tasks = self.tasks(node, service);
-            let found = tasks.iter().find(|t| t.state == state).cloned();
-            found.ok_or_else(|| format!("{tasks:#?}"))
+            let task = tasks.iter().find(|t| t.state == state).cloned();
+            task.ok_or_else(|| format!("{tasks:#?}"))
         })
     }
 
     /// The nodes of the running tasks of a service, sorted. A node is listed once for each task.
-    pub fn hosts_of(&self, node: &str, service: &str) -> Vec<String> {
+    pub fn task_hosts(&self, node: &str, service: &str) -> Vec<String> {
         let mut hosts: Vec<String> =
             self.running(node, service).into_iter().map(|(_, host)| host).collect();
         hosts.sort();
@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     /// Process ids of the first processes of all containers of this cluster.
-    pub fn containers(&self) -> BTreeSet<u32> {
+    pub fn container_pids(&self) -> BTreeSet<u32> {
         let children = |shim: u32| {
             let path = format!("/proc/{shim}/task/{shim}/children");
             std::fs::read_to_string(path).unwrap_or_default()
@@ -73,11 +73,11 @@ impl Cluster {
 }
 
 /// Removes the quotes around an error.
-fn unquoted(error: &str) -> &str {
+fn unquote(error: &str) -> &str {
     error.strip_prefix('"').and_then(|e| e.strip_suffix('"')).unwrap_or(error)
 }
 
-fn row(line: &str) -> Option<TaskRow> {
+fn parse_row(line: &str) -> Option<TaskRow> {
     let mut fields = line.splitn(5, '|').map(str::to_owned);
     let mut next = || fields.next();
     let (name, node, desired, state, error) = (next()?, next()?, next()?, next()?, next()?);
@@ -86,6 +86,6 @@ fn row(line: &str) -> Option<TaskRow> {
         node,
         desired,
         state: state.split(' ').next().unwrap_or_default().to_owned(),
-        error: unquoted(&error).to_owned(),
+        error: unquote(&error).to_owned(),
     })
 }

@@ -20,37 +20,37 @@ pub struct Terminal {
     path: PathBuf,
     screen: Arc<Mutex<String>>,
     /// Bytes of the screen that were waited for already.
-    read: usize,
+    consumed: usize,
 }
 
 impl Terminal {
     /// Runs `command` on a terminal of 24 lines and 80 columns.
     pub fn run(command: &Command) -> Self {
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-        let ends = openpty(&size, None).expect("a terminal");
-        let path = ttyname(&ends.slave).expect("it has a name");
-        let side = || Stdio::from(ends.slave.try_clone().expect("a copy"));
+        let pty = openpty(&size, None).expect("a terminal");
+        let path = ttyname(&pty.slave).expect("it has a name");
+        let slave = || Stdio::from(pty.slave.try_clone().expect("a copy"));
         // The terminal must be that of a session to send signals.
-        let mut on_terminal = Command::new("setsid");
-        on_terminal.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
+        let mut setsid = Command::new("setsid");
+        setsid.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {
-                Some(value) => on_terminal.env(name, value),
-                None => on_terminal.env_remove(name),
+                Some(value) => setsid.env(name, value),
+                None => setsid.env_remove(name),
             };
         }
-        let child = on_terminal.stdin(side()).stdout(side()).stderr(side()).spawn();
+        let child = setsid.stdin(slave()).stdout(slave()).stderr(slave()).spawn();
         let screen = Arc::<Mutex<String>>::default();
-        let keyboard = File::from(ends.master);
-        let shown = (keyboard.try_clone().expect("a copy"), screen.clone());
+        let keyboard = File::from(pty.master);
+        let shared = (keyboard.try_clone().expect("a copy"), screen.clone());
         std::thread::spawn(move || {
-            let ((mut output, screen), mut buffer) = (shown, [0; 4096]);
+            let ((mut output, screen), mut buffer) = (shared, [0; 4096]);
             // The end is an error: the command has closed its side.
             while let Ok(count @ 1..) = output.read(&mut buffer) {
                 screen.lock().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });
-        Self { child: child.expect("setsid starts"), keyboard, path, screen, read: 0 }
+        Self { child: child.expect("setsid starts"), keyboard, path, screen, consumed: 0 }
     }
 
     /// Types these keys.
@@ -59,27 +59,29 @@ impl Terminal {
     }
 
     /// Waits until `text` is shown after what was waited for before. Returns all that is new, up to its end.
-    pub fn shows(&mut self, text: &str) -> String {
+    pub fn wait_for(&mut self, text: &str) -> String {
         let end = eventually(&format!("the terminal shows {text:?}"), || {
             let screen = self.screen.lock();
-            let new = &screen[self.read..];
-            new.find(text).map(|at| self.read + at + text.len()).ok_or_else(|| new.to_owned())
+            let new = &screen[self.consumed..];
+            new.find(text)
+                .map(|offset| self.consumed + offset + text.len())
+                .ok_or_else(|| new.to_owned())
         });
-        let begin = std::mem::replace(&mut self.read, end);
-        self.screen.lock()[begin..end].to_owned()
+        let start = std::mem::replace(&mut self.consumed, end);
+        self.screen.lock()[start..end].to_owned()
     }
 
     /// Gives the terminal another size.
     pub fn resize(&self, rows: u16, columns: u16) {
         let size = ["rows", &rows.to_string(), "columns", &columns.to_string()];
-        Outcome::of(Command::new("stty").arg("-F").arg(&self.path).args(size)).ok();
+        Outcome::run(Command::new("stty").arg("-F").arg(&self.path).args(size)).ok();
     }
 
     /// Waits for the end of the command. Returns its exit code.
-    pub fn ends(mut self) -> Option<i32> {
+    pub fn wait(mut self) -> Option<i32> {
         eventually("the command on the terminal ends", || {
-            let ended = self.child.try_wait().expect("a child");
-            ended.map(|status| status.code()).ok_or_else(|| self.screen.lock().clone())
+            let status = self.child.try_wait().expect("a child");
+            status.map(|status| status.code()).ok_or_else(|| self.screen.lock().clone())
         })
     }
 }

@@ -42,7 +42,7 @@ use anyhow::{Result, bail};
 use crate::{setup, workspace};
 use peer::Docker;
 use report::Report;
-use system::{Ours, System};
+use system::{Swarmd, System};
 
 const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [WHAT…] |
@@ -51,48 +51,50 @@ const USAGE: &str =
        rolling [UPDATES] | flood [SECONDS]";
 
 /// The programs of this project in release mode.
-fn prepare() -> Result<Ours> {
+fn prepare() -> Result<Swarmd> {
     setup::run()?;
-    workspace::build_programs()?;
-    Ours::new(&workspace::metadata()?.target)
+    workspace::build_release()?;
+    Swarmd::new(&workspace::metadata()?.target)
 }
 
 /// Measures everything and prints the results.
-pub fn run(words: &[String]) -> Result<()> {
-    let script = match words {
+pub fn run(args: &[String]) -> Result<()> {
+    let script = match args {
         [] => None,
-        [verb, chosen @ ..] if verb == "store" => return store::run(chosen),
-        [verb, chosen @ ..] if verb == "net" => return net::run(chosen),
-        [verb, size @ ..] if verb == "transfer" => return transfer::run(size),
-        [verb, tasks @ ..] if verb == "scheduler" && tasks.len() < 2 => {
+        [command, names @ ..] if command == "store" => return store::run(names),
+        [command, names @ ..] if command == "net" => return net::run(names),
+        [command, size @ ..] if command == "transfer" => return transfer::run(size),
+        [command, tasks @ ..] if command == "scheduler" && tasks.len() < 2 => {
             return scheduler::run(tasks);
         }
-        [verb, sizes @ ..] if verb == "fleet" && sizes.len() < 3 => return fleet::run(sizes),
-        [verb] if verb == "names" || verb == "page" => {
-            return example::measure_labs(verb, Report::default());
+        [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => return fleet::run(sizes),
+        [command] if command == "names" || command == "page" => {
+            return example::measure_labs(command, Report::default());
         }
-        [verb, seconds @ ..] if verb == "flood" && seconds.len() < 2 => return flood::run(seconds),
-        [verb] if verb == "api" => return api(),
-        [verb] if verb == "rolling" => return rolling::run(None),
-        [verb, updates] if verb == "rolling" => return rolling::run(Some(updates)),
-        [verb, size @ ..] if verb == "scale" => return scale::run(size, &mut prepare()?),
-        [verb] if verb == "containers" => return containers(None),
-        [verb, flag, path] if verb == "containers" && flag == "--peer" => {
+        [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
+            return flood::run(seconds);
+        }
+        [command] if command == "api" => return api(),
+        [command] if command == "rolling" => return rolling::run(None),
+        [command, updates] if command == "rolling" => return rolling::run(Some(updates)),
+        [command, size @ ..] if command == "scale" => return scale::run(size, &mut prepare()?),
+        [command] if command == "containers" => return containers(None),
+        [command, flag, path] if command == "containers" && flag == "--peer" => {
             return containers(Some(Path::new(path)));
         }
-        [verb] if verb == "images" => return images(None),
-        [verb, flag, path] if verb == "images" && flag == "--peer" => {
+        [command] if command == "images" => return images(None),
+        [command, flag, path] if command == "images" && flag == "--peer" => {
             return images(Some(Path::new(path)));
         }
         [flag, path] if flag == "--peer" => Some(PathBuf::from(path)),
         _ => bail!("{USAGE}"),
     };
-    let (mut ours, mut report) = (prepare()?, Report::default());
-    measure::all(&mut ours, &mut report)?;
-    drop(ours);
+    let (mut swarmd, mut report) = (prepare()?, Report::default());
+    measure::run_all(&mut swarmd, &mut report)?;
+    drop(swarmd);
     if let Some(script) = script {
         match Docker::find(&script)? {
-            Ok(mut docker) => measure::all(&mut docker, &mut report)?,
+            Ok(mut docker) => measure::run_all(&mut docker, &mut report)?,
             Err(reason) => println!("skipped: no figures of the peer: {reason}"),
         }
     }
@@ -103,28 +105,28 @@ pub fn run(words: &[String]) -> Result<()> {
 /// `bench containers`: only those that people run by hand.
 fn containers(script: Option<&Path>) -> Result<()> {
     let mut report = Report::default();
-    each(prepare()?, script, |system| containers::measure(system, &mut report))?;
+    for_each_system(prepare()?, script, |system| containers::measure(system, &mut report))?;
     println!("\n{}", report.table());
     Ok(())
 }
 
 /// `bench images`: also against programs that need no daemon.
 fn images(script: Option<&Path>) -> Result<()> {
-    let (ours, folder, mut report) = (prepare()?, images::Folder::new()?, Report::default());
-    let base = ours.image.display().to_string();
-    each(ours, script, |system| images::measure(system, &folder, &mut report))?;
-    images::measure_others(&base, &folder, &mut report)?;
+    let (swarmd, dir, mut report) = (prepare()?, images::WorkDir::new()?, Report::default());
+    let base = swarmd.image.display().to_string();
+    for_each_system(swarmd, script, |system| images::measure(system, &dir, &mut report))?;
+    images::measure_daemonless(&base, &dir, &mut report)?;
     println!("\n{}", report.table());
     Ok(())
 }
 
 /// Measures one node of this project, and one of the peer that the script brings up.
-fn each(
-    ours: Ours,
+fn for_each_system(
+    swarmd: Swarmd,
     script: Option<&Path>,
     mut measure: impl FnMut(&dyn System) -> Result<()>,
 ) -> Result<()> {
-    let mut systems: Vec<Box<dyn System>> = vec![Box::new(ours)];
+    let mut systems: Vec<Box<dyn System>> = vec![Box::new(swarmd)];
     match script.map(Docker::find).transpose()? {
         Some(Ok(docker)) => systems.push(Box::new(docker)),
         Some(Err(reason)) => println!("skipped: no figures of the peer: {reason}"),

@@ -13,9 +13,9 @@ const TESTS: [&str; 3] =
 const SLED_TESTS: [&str; 1] = ["over_sled"];
 
 /// Runs `--cycles` kills, half as many power cuts, and flips every byte of a small log and snapshot.
-pub fn run(words: &[String]) -> Result<()> {
+pub fn run(args: &[String]) -> Result<()> {
     let (mut cycles, mut seed, mut sled) = (2000_u64, 1_u64, false);
-    for pair in words.chunks(2) {
+    for pair in args.chunks(2) {
         let [name, value] = pair else { bail!("{} has no value\n\n{USAGE}", pair[0]) };
         let number = || value.parse().with_context(|| format!("{name} {value}: not a number"));
         match name.as_str() {

@@ -22,7 +22,7 @@ use suite::Suite;
 const LAB: &str = "docker-py";
 const HOST: &str = "m1";
 /// The variable with the folder of built programs, as for the other tests.
-const PROGRAMS: &str = "SWARM_BIN_DIR";
+const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 /// The socket of Docker's API, beside the socket of `swarmctl`.
 const SOCKET: &str = "docker.sock";
 
@@ -33,21 +33,21 @@ pub fn run(areas: &[String]) -> Result<()> {
         bail!("docker-py starts a daemon in a namespace of its own: run it as root");
     }
     setup::run()?;
-    let folder = workspace::metadata()?.target.join("docker-py");
-    let suite = Suite::prepare(&folder)?;
-    let programs = match std::env::var_os(PROGRAMS) {
-        Some(programs) => PathBuf::from(programs),
-        None => workspace::build_quickly()?,
+    let dir = workspace::metadata()?.target.join("docker-py");
+    let suite = Suite::prepare(&dir)?;
+    let bin_dir = match std::env::var_os(BIN_DIR_VAR) {
+        Some(bin_dir) => PathBuf::from(bin_dir),
+        None => workspace::build_debug()?,
     };
-    let daemon = Daemon::start(Lab::new(&programs, LAB))?;
-    images::make(&daemon.0, HOST)?;
+    let daemon = Daemon::start(Lab::new(&bin_dir, LAB))?;
+    images::create(&daemon.0, HOST)?;
     let socket = daemon.socket()?;
     let mut failed = Vec::new();
     for area in &areas {
-        let began = Instant::now();
+        let start_time = Instant::now();
         let failures = suite.failures(&area.name, &area.tests, &socket)?;
-        let (all, seconds) = (area.tests.len(), began.elapsed().as_secs());
-        println!("{}: {} of {all} passed in {seconds} s", area.name, all - failures.len());
+        let (total, seconds) = (area.tests.len(), start_time.elapsed().as_secs());
+        println!("{}: {} of {total} passed in {seconds} s", area.name, total - failures.len());
         for failure in failures {
             println!("  {failure}");
             failed.push(failure);
@@ -55,7 +55,7 @@ pub fn run(areas: &[String]) -> Result<()> {
     }
     match failed.len() {
         0 => Ok(()),
-        count => bail!("{count} tests that must pass failed: {} tells more", folder.display()),
+        count => bail!("{count} tests that must pass failed: {} tells more", dir.display()),
     }
 }
 

@@ -20,20 +20,20 @@ pub struct Host {
 /// The name of a lab, and the programs that it uses.
 #[derive(Debug, Clone)]
 pub struct Lab {
-    programs: PathBuf,
+    bin_dir: PathBuf,
     name: String,
 }
 
 impl Lab {
     /// Names a lab without making it.
-    pub fn new(programs: &Path, name: &str) -> Self {
-        Self { programs: programs.to_owned(), name: name.to_owned() }
+    pub fn new(bin_dir: &Path, name: &str) -> Self {
+        Self { bin_dir: bin_dir.to_owned(), name: name.to_owned() }
     }
 
     /// `swarmctl lab …` of this lab.
-    pub fn lab(&self, words: &[&str]) -> Command {
+    pub fn lab(&self, args: &[&str]) -> Command {
         let mut command = self.swarmctl();
-        command.arg("lab").args(words).env("SWARM_LAB", &self.name);
+        command.arg("lab").args(args).env("SWARM_LAB", &self.name);
         command
     }
 
@@ -52,29 +52,29 @@ impl Lab {
     }
 
     /// `swarmctl …` for this node, which must be in the lab.
-    pub fn on(&self, node: &str, words: &[&str]) -> Result<Command> {
+    pub fn on(&self, node: &str, args: &[&str]) -> Result<Command> {
         let host = self.host(node)?;
         let mut command = self.swarmctl();
-        command.args(words).env("SWARM_HOST", host);
+        command.args(args).env("SWARM_HOST", host);
         Ok(command)
     }
 
     /// Lists the hosts of the lab.
     pub fn hosts(&self) -> Result<Vec<Host>> {
-        let words = ["ls", "--name", &self.name, "--format", "json"];
-        let text = process::capture(&mut self.lab(&words))?;
-        text.lines().map(host).collect()
+        let args = ["ls", "--name", &self.name, "--format", "json"];
+        let text = process::capture(&mut self.lab(&args))?;
+        text.lines().map(parse_host).collect()
     }
 
     fn swarmctl(&self) -> Command {
-        let mut command = Command::new(self.programs.join("swarmctl"));
+        let mut command = Command::new(self.bin_dir.join("swarmctl"));
         // What the caller's shell points at is no concern of this lab.
         command.env_remove("SWARM_HOST").current_dir(crate::workspace::root());
         command
     }
 }
 
-fn host(line: &str) -> Result<Host> {
+fn parse_host(line: &str) -> Result<Host> {
     let value: Value = serde_json::from_str(line).context("read what swarmctl lab ls says")?;
     let text = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
     let state = text("State");
@@ -91,15 +91,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_read_from_the_list() {
+    fn parses_host_from_lab_ls() {
         let line = r#"{"Address":"198.18.0.11","Node":"m1","State":"running (pid 77)"}"#;
         let expected = |state: Option<u32>| Host {
             name: "m1".into(),
             address: "198.18.0.11".into(),
             pid: state,
         };
-        assert_eq!(host(line).unwrap(), expected(Some(77)));
-        assert_eq!(host(&line.replace("running (pid 77)", "stopped")).unwrap(), expected(None));
-        assert!(host("no such lab").is_err());
+        assert_eq!(parse_host(line).unwrap(), expected(Some(77)));
+        assert_eq!(
+            parse_host(&line.replace("running (pid 77)", "stopped")).unwrap(),
+            expected(None)
+        );
+        assert!(parse_host("no such lab").is_err());
     }
 }

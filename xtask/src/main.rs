@@ -3,7 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod bench;
-mod breaker;
+mod chaos;
 mod conformance;
 mod crash;
 mod docker_py;
@@ -58,8 +58,8 @@ usage: cargo xtask VERB
                      smoke, limits, delegation, security, engine";
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match run(&words) {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("xtask: {error:#}");
@@ -68,10 +68,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(words: &[String]) -> Result<()> {
-    let Some((verb, rest)) = words.split_first() else { bail!("{USAGE}") };
-    let takes_words = matches!(
-        verb.as_str(),
+fn run(args: &[String]) -> Result<()> {
+    let Some((command, wait_converged)) = args.split_first() else { bail!("{USAGE}") };
+    let takes_args = matches!(
+        command.as_str(),
         "test"
             | "package"
             | "bench"
@@ -83,33 +83,33 @@ fn run(words: &[String]) -> Result<()> {
             | "sim"
             | "vm"
     );
-    if !takes_words && let Some(word) = rest.first() {
-        bail!("{verb} takes no arguments, but got {word}\n\n{USAGE}");
+    if !takes_args && let Some(arg) = wait_converged.first() {
+        bail!("{command} takes no arguments, but got {arg}\n\n{USAGE}");
     }
-    match verb.as_str() {
+    match command.as_str() {
         "setup" => {
             setup::run()?;
-            setup::dependency_checker()?;
+            setup::install_cargo_deny()?;
             setup::clients::fetch()
         }
         "quickstart" => quickstart::run(),
-        "test" => test::run(rest),
+        "test" => test::run(wait_converged),
         "verify" => verify::run(),
         "fix" => fix::run(),
         "tidy" => tidy::run(),
-        "package" => package::run(rest),
-        "bench" => bench::run(rest),
-        "breaker" => breaker::run(rest),
-        "conformance" => conformance::run(rest),
-        "crash" => crash::run(rest),
-        "docker-py" => docker_py::run(rest),
-        "fuzz" => fuzz::run(rest),
-        "sim" => sim::run(rest),
-        "vm" => vm::run(rest),
+        "package" => package::run(wait_converged),
+        "bench" => bench::run(wait_converged),
+        "breaker" => chaos::run(wait_converged),
+        "conformance" => conformance::run(wait_converged),
+        "crash" => crash::run(wait_converged),
+        "docker-py" => docker_py::run(wait_converged),
+        "fuzz" => fuzz::run(wait_converged),
+        "sim" => sim::run(wait_converged),
+        "vm" => vm::run(wait_converged),
         "help" | "-h" | "--help" => {
             println!("{USAGE}");
             Ok(())
         }
-        _ => bail!("there is no verb {verb}\n\n{USAGE}"),
+        _ => bail!("there is no verb {command}\n\n{USAGE}"),
     }
 }

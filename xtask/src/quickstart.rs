@@ -1,7 +1,7 @@
 //! `cargo xtask quickstart`: from a clean clone to a real stack on three nodes of this machine. Safe to
 //! run again: what is there already is left as it is.
 
-mod page;
+mod http;
 
 use std::path::Path;
 use std::process::Command;
@@ -28,32 +28,32 @@ pub fn run() -> Result<()> {
     }
     setup::run()?;
     let target = workspace::metadata()?.target;
-    let programs = workspace::build_quickly()?;
+    let bin_dir = workspace::build_debug()?;
     let name = std::env::var("SWARM_LAB").unwrap_or_else(|_| LAB.into());
-    let lab = Lab::new(&programs, &name);
+    let lab = Lab::new(&bin_dir, &name);
     process::run(&mut lab.lab(&["up", "--managers", MANAGERS]))?;
-    load_images(&lab, &target.join("demo"), &programs)?;
+    load_images(&lab, &target.join("demo"), &bin_dir)?;
     process::run(&mut lab.on("m1", &["stack", "deploy", "-c", COMPOSE, STACK])?)?;
-    let (host, url, page) = visit(&lab)?;
+    let (host, url, page) = fetch_demo_page(&lab)?;
     println!();
     process::run(&mut lab.on("m1", &["stack", "ps", "--filter", RUNNING, STACK])?)?;
     println!("\n{url} on {}, which runs no task of {}, answers:\n", host.name, FRONT.0);
     for line in page.lines() {
         println!("    {line}");
     }
-    say_how_to_go_on(&programs, &name, &url);
+    print_next_steps(&bin_dir, &name, &url);
     Ok(())
 }
 
 const RUNNING: &str = "desired-state=running";
 
 /// Loads the images on the first node. The others fetch them from there.
-fn load_images(lab: &Lab, folder: &Path, programs: &Path) -> Result<()> {
-    let mut make = Command::new("deploy/demo/images.sh");
-    make.current_dir(workspace::root()).arg(folder).arg(programs.join("demo-web"));
-    process::run(&mut make)?;
+fn load_images(lab: &Lab, dir: &Path, bin_dir: &Path) -> Result<()> {
+    let mut script = Command::new("deploy/demo/images.sh");
+    script.current_dir(workspace::root()).arg(dir).arg(bin_dir.join("demo-web"));
+    process::run(&mut script)?;
     for image in IMAGES {
-        let archive = folder.join(format!("{image}.tar"));
+        let archive = dir.join(format!("{image}.tar"));
         let archive = archive.to_str().context("the target folder's path is not UTF-8")?;
         process::run(&mut lab.on("m1", &["image", "load", "-i", archive])?)?;
     }
@@ -61,20 +61,20 @@ fn load_images(lab: &Lab, folder: &Path, programs: &Path) -> Result<()> {
 }
 
 /// Fetches the page from a node without tasks of the web service.
-fn visit(lab: &Lab) -> Result<(Host, String, String)> {
+fn fetch_demo_page(lab: &Lab) -> Result<(Host, String, String)> {
     let (service, port) = FRONT;
-    let words = ["service", "ps", "--filter", RUNNING, "--format", "{{.Node}}", service];
-    let text = process::capture(&mut lab.on("m1", &words)?)?;
-    let busy: Vec<&str> = text.lines().map(str::trim).collect();
+    let args = ["service", "ps", "--filter", RUNNING, "--format", "{{.Node}}", service];
+    let text = process::capture(&mut lab.on("m1", &args)?)?;
+    let task_nodes: Vec<&str> = text.lines().map(str::trim).collect();
     let mut hosts = lab.hosts()?.into_iter();
-    let host = hosts.find(|host| !busy.contains(&host.name.as_str()));
+    let host = hosts.find(|host| !task_nodes.contains(&host.name.as_str()));
     let host = host.with_context(|| format!("every node runs a task of {service}"))?;
     let url = format!("http://{}:{port}/", host.address);
-    let page = page::fetch(&host.address, port).with_context(|| format!("fetch {url}"))?;
+    let page = http::fetch(&host.address, port).with_context(|| format!("fetch {url}"))?;
     Ok((host, url, page))
 }
 
-fn say_how_to_go_on(programs: &Path, lab: &str, url: &str) {
+fn print_next_steps(bin_dir: &Path, lab: &str, url: &str) {
     let export = if lab == LAB { String::new() } else { format!("\n  export SWARM_LAB={lab}") };
     println!(
         "
@@ -91,6 +91,6 @@ Take it down, with all that it made:
 
 These programs are built for a first look.
 Packages for hosts that stay: cargo xtask package",
-        programs.display()
+        bin_dir.display()
     );
 }

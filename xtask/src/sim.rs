@@ -7,8 +7,8 @@ use crate::process;
 use crate::workspace::cargo;
 
 /// Runs the simulator with these options: `--seed S --seeds N --scenario NAME --verbose`.
-pub fn run(words: &[String]) -> Result<()> {
+pub fn run(args: &[String]) -> Result<()> {
     let mut command = cargo();
     command.args(["run", "--locked", "--quiet", "--package", "swarm-sim", "--"]);
-    process::run(command.args(words))
+    process::run(command.args(args))
 }

@@ -11,44 +11,45 @@ use crate::workspace::cargo;
 use crate::{setup, workspace};
 
 /// The variable that tells end-to-end tests where the built programs are.
-const PROGRAMS: &str = "SWARM_BIN_DIR";
+const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 /// How many tests with clusters run at once, as in `.config/nextest.toml`: they wait more than they compute.
-const CLUSTERS_AT_ONCE: usize = 3;
+const MAX_CONCURRENT_CLUSTERS: usize = 3;
 const CLUSTER_TESTS: &str = "swarm-tests";
 
 /// Runs all tests, or those whose names contain one of the words.
 pub fn run(filters: &[String]) -> Result<()> {
     setup::run()?;
     setup::clients::fetch()?;
-    let programs = workspace::build_quickly()?;
+    let bin_dir = workspace::build_debug()?;
     // nextest shows progress and ends what hangs. Installing it takes eleven minutes of processor
     // time (measured), longer than the tests: where it is missing, cargo's own runner does.
     if process::is_installed("cargo-nextest") || has_nextest() {
-        return with_nextest(&programs, filters);
+        return with_nextest(&bin_dir, filters);
     }
     println!("test: cargo-nextest is not installed, so cargo test runs the tests");
-    with_cargo(&programs, filters)
+    with_cargo(&bin_dir, filters)
 }
 
 fn has_nextest() -> bool {
     process::succeeds(cargo().args(["nextest", "--version"]))
 }
 
-fn with_nextest(programs: &Path, filters: &[String]) -> Result<()> {
+fn with_nextest(bin_dir: &Path, filters: &[String]) -> Result<()> {
     let mut command = cargo();
-    let at_once = thread::available_parallelism().map_or(1, NonZero::get).max(CLUSTERS_AT_ONCE);
-    command.env(PROGRAMS, programs).args(["nextest", "run", "--locked", "--workspace"]);
-    command.arg(format!("--test-threads={at_once}"));
+    let threads =
+        thread::available_parallelism().map_or(1, NonZero::get).max(MAX_CONCURRENT_CLUSTERS);
+    command.env(BIN_DIR_VAR, bin_dir).args(["nextest", "run", "--locked", "--workspace"]);
+    command.arg(format!("--test-threads={threads}"));
     process::run(command.args(filters)).context("some tests failed")
 }
 
-fn with_cargo(programs: &Path, filters: &[String]) -> Result<()> {
+fn with_cargo(bin_dir: &Path, filters: &[String]) -> Result<()> {
     let scopes: [&[&str]; 2] =
         [&["--workspace", "--exclude", CLUSTER_TESTS], &["--package", CLUSTER_TESTS]];
     let mut failed = Vec::new();
     for (index, scope) in scopes.iter().enumerate() {
         let mut command = cargo();
-        command.env(PROGRAMS, programs).args([
+        command.env(BIN_DIR_VAR, bin_dir).args([
             "test",
             "--locked",
             "--no-fail-fast",
@@ -56,7 +57,7 @@ fn with_cargo(programs: &Path, filters: &[String]) -> Result<()> {
         ]);
         command.args(*scope).arg("--").args(filters);
         if index == 1 {
-            command.arg(format!("--test-threads={CLUSTERS_AT_ONCE}"));
+            command.arg(format!("--test-threads={MAX_CONCURRENT_CLUSTERS}"));
         }
         if let Err(error) = process::run(&mut command) {
             failed.push(format!("{error:#}"));

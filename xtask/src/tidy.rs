@@ -21,25 +21,25 @@ use violation::Violation;
 pub fn run() -> Result<()> {
     let tree = Tree::read(&workspace::root())?;
     let mut packages = workspace::metadata()?.packages;
-    packages.push(workspace::apart(fuzz::FOLDER)?);
-    let mut found = rule::check(&tree, &packages);
-    found.sort();
-    if found.is_empty() {
+    packages.push(workspace::separate_package(fuzz::DIR)?);
+    let mut violations = rule::check(&tree, &packages);
+    violations.sort();
+    if violations.is_empty() {
         println!("tidy: {} files keep the house rules", tree.files.len());
         return Ok(());
     }
-    for violation in &found {
+    for violation in &violations {
         println!("{violation}");
     }
-    println!("\n{}", summary(&found));
-    bail!("tidy: {} places break the house rules", found.len());
+    println!("\n{}", summary(&violations));
+    bail!("tidy: {} places break the house rules", violations.len());
 }
 
 /// The number of violations of each rule in each part of the tree.
-fn summary(found: &[Violation]) -> String {
+fn summary(violations: &[Violation]) -> String {
     let mut counts: BTreeMap<(String, &str), usize> = BTreeMap::new();
-    for violation in found {
-        *counts.entry((violation.part(), violation.rule)).or_default() += 1;
+    for violation in violations {
+        *counts.entry((violation.area(), violation.rule)).or_default() += 1;
     }
     let lines = counts.iter().map(|((part, rule), count)| format!("{count:5}  {part}: {rule}"));
     lines.collect::<Vec<_>>().join("\n")

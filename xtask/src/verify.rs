@@ -10,22 +10,22 @@ use crate::{fuzz, setup, test, tidy, vm};
 
 /// Runs the fastest checks first, so that simple mistakes are reported soon.
 pub fn run() -> Result<()> {
-    for which in [&["--all"][..], &["--manifest-path", fuzz::MANIFEST]] {
-        process::run(cargo().args(["fmt", "--check"]).args(which))
+    for scope in [&["--all"][..], &["--manifest-path", fuzz::MANIFEST]] {
+        process::run(cargo().args(["fmt", "--check"]).args(scope))
             .context("cargo xtask fix mends this")?;
     }
     tidy::run()?;
     setup::run()?;
     let strict = ["--locked", "--workspace", "--all-targets", "--", "--deny", "warnings"];
     process::run(cargo().arg("clippy").args(strict))?;
-    dependencies()?;
+    check_dependencies()?;
     test::run(&[])?;
     vm::smoke_test()
 }
 
 /// Checks the dependencies: their licences, sources and known faults.
-fn dependencies() -> Result<()> {
-    setup::dependency_checker()?;
+fn check_dependencies() -> Result<()> {
+    setup::install_cargo_deny()?;
     process::run(cargo().args(["deny", "check", "licenses", "bans", "sources"]))?;
     // The database of advisories is a repository, and no package of any registry.
     if !process::succeeds(cargo().args(["deny", "fetch", "db"])) && !has_advisories() {

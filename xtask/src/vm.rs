@@ -63,7 +63,7 @@ fn run_suites(suites: &[&str]) -> Result<()> {
     if !process::is_installed(machine::EMULATOR) {
         setup::install(&[machine::EMULATOR_PACKAGE])?;
     }
-    let bin_dir = workspace::build_quickly()?;
+    let bin_dir = workspace::build_debug()?;
     let engine_tests = build_engine_tests()?;
     let metadata = workspace::metadata()?;
     let directory = metadata.target.join("vm");

@@ -11,12 +11,12 @@ use crate::process;
 /// The folder with the workspace's `Cargo.toml`.
 pub fn root() -> PathBuf {
     // Cargo sets the variable for what it runs; a binary started by hand is started in the root.
-    let ours = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-    ours.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
+    let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
+    manifest_dir.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
 }
 
 /// What `cargo run` tells this program about its own package.
-const OWN_PACKAGE: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
+const PACKAGE_VAR_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 /// `cargo`, in the repository's root. It does not get the variables about this package: ring's build script watches them, and
 /// would take itself for changed whenever a developer turns from `cargo xtask` to `cargo build` and back.
@@ -24,9 +24,10 @@ pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.current_dir(root());
-    let is_own = |name: &str| OWN_PACKAGE.iter().any(|prefix| name.starts_with(prefix));
+    let is_package_var =
+        |name: &str| PACKAGE_VAR_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(is_own) {
+        if name.to_str().is_some_and(is_package_var) {
             command.env_remove(name);
         }
     }
@@ -34,7 +35,7 @@ pub fn cargo() -> Command {
 }
 
 /// All programs as the tests use them, built in a quarter of the time that optimised ones take. Returns their folder.
-pub fn build_quickly() -> Result<PathBuf> {
+pub fn build_debug() -> Result<PathBuf> {
     // With fewer programs the libraries would have other features, and the tests would build them all anew.
     process::run(cargo().args(["build", "--locked", "--workspace", "--bins"]))?;
     Ok(metadata()?.target.join("debug"))
@@ -42,7 +43,7 @@ pub fn build_quickly() -> Result<PathBuf> {
 
 /// Release builds of all that a cluster and the demo need: the workspace's default members. With another selection, the
 /// libraries would have other features, and cargo would build them all anew.
-pub fn build_programs() -> Result<()> {
+pub fn build_release() -> Result<()> {
     process::run(cargo().args(["build", "--release", "--locked"]))
 }
 
@@ -51,7 +52,7 @@ pub fn build_programs() -> Result<()> {
 pub struct Package {
     pub name: String,
     /// The path of its folder relative to the root.
-    pub folder: String,
+    pub dir: String,
     pub dependencies: Vec<Dependency>,
 }
 
@@ -75,39 +76,41 @@ pub struct Metadata {
 
 /// Reads the packages of the workspace.
 pub fn metadata() -> Result<Metadata> {
-    parse(&described(".")?).context("read what cargo metadata says")
+    parse(&raw_metadata(".")?).context("read what cargo metadata says")
 }
 
 /// The only package of a folder that is a workspace of its own.
-pub fn apart(folder: &str) -> Result<Package> {
-    let mut packages = parse(&described(folder)?)?.packages;
-    let package = packages.pop().with_context(|| format!("{folder} has no package"))?;
-    Ok(Package { folder: folder.to_owned(), ..package })
+pub fn separate_package(dir: &str) -> Result<Package> {
+    let mut packages = parse(&raw_metadata(dir)?)?.packages;
+    let package = packages.pop().with_context(|| format!("{dir} has no package"))?;
+    Ok(Package { dir: dir.to_owned(), ..package })
 }
 
 /// What `cargo metadata` says of the workspace in a folder of the repository. It needs no network for that.
-pub fn described(folder: &str) -> Result<Value> {
+pub fn raw_metadata(dir: &str) -> Result<Value> {
     let mut command = cargo();
     command.args(["metadata", "--no-deps", "--format-version", "1", "--manifest-path"]);
-    let text = process::capture(command.arg(format!("{folder}/Cargo.toml")))?;
+    let text = process::capture(command.arg(format!("{dir}/Cargo.toml")))?;
     serde_json::from_str(&text).context("read what cargo metadata says")
 }
 
 fn parse(value: &Value) -> Result<Metadata> {
     let root = string(&value["workspace_root"]);
     let list = value["packages"].as_array().context("there are no packages")?;
-    let mut packages: Vec<Package> = list.iter().map(|package| read(package, &root)).collect();
+    let mut packages: Vec<Package> =
+        list.iter().map(|package| parse_package(package, &root)).collect();
     packages.sort_by(|a, b| a.name.cmp(&b.name));
     let defaults = array(&value["workspace_default_members"]);
     let shipped = list.iter().filter(|package| {
-        defaults.contains(&package["id"]) && read(package, &root).folder.starts_with("crates/")
+        defaults.contains(&package["id"])
+            && parse_package(package, &root).dir.starts_with("crates/")
     });
-    let mut binaries: Vec<String> = shipped.flat_map(binaries_of).collect();
+    let mut binaries: Vec<String> = shipped.flat_map(binary_names).collect();
     binaries.sort();
     Ok(Metadata { packages, target: PathBuf::from(string(&value["target_directory"])), binaries })
 }
 
-fn binaries_of(package: &Value) -> impl Iterator<Item = String> {
+fn binary_names(package: &Value) -> impl Iterator<Item = String> {
     let targets = array(&package["targets"]).iter();
     targets.filter(|target| target["kind"][0] == "bin").map(|target| string(&target["name"]))
 }
@@ -116,10 +119,10 @@ fn array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn read(package: &Value, root: &str) -> Package {
+fn parse_package(package: &Value, root: &str) -> Package {
     let manifest = PathBuf::from(string(&package["manifest_path"]));
-    let folder = manifest.parent().unwrap_or(Path::new(""));
-    let folder = folder.strip_prefix(root).unwrap_or(folder);
+    let dir = manifest.parent().unwrap_or(Path::new(""));
+    let dir = dir.strip_prefix(root).unwrap_or(dir);
     let dependencies = package["dependencies"].as_array().into_iter().flatten();
     let dependencies = dependencies.map(|dependency| Dependency {
         name: string(&dependency["name"]),
@@ -127,7 +130,7 @@ fn read(package: &Value, root: &str) -> Package {
     });
     Package {
         name: string(&package["name"]),
-        folder: folder.to_string_lossy().into_owned(),
+        dir: dir.to_string_lossy().into_owned(),
         dependencies: dependencies.collect(),
     }
 }
@@ -141,18 +144,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packages_and_their_dependencies_are_read() {
-        let described = serde_json::json!({
+    fn parses_packages_and_dependencies() {
+        let raw = serde_json::json!({
             "workspace_root": "/w", "target_directory": "/w/target", "packages": [
             {"name": "a", "manifest_path": "/w/crates/a/Cargo.toml", "dependencies": [
                 {"name": "b", "kind": null}, {"name": "c", "kind": "dev"}]}]});
-        let metadata = parse(&described).unwrap();
+        let metadata = parse(&raw).unwrap();
         let dependency = |name: &str, dev| Dependency { name: name.into(), dev };
         assert_eq!(
             metadata.packages,
             [Package {
                 name: "a".into(),
-                folder: "crates/a".into(),
+                dir: "crates/a".into(),
                 dependencies: vec![dependency("b", false), dependency("c", true)],
             }]
         );
@@ -160,17 +163,17 @@ mod tests {
     }
 
     #[test]
-    fn shipped_binaries_are_those_of_default_members_under_crates() {
+    fn binaries_come_from_default_members_under_crates() {
         let package = |id: &str, directory: &str| {
             serde_json::json!({
                 "id": id, "name": id, "manifest_path": format!("/w/{directory}/Cargo.toml"),
                 "targets": [{"kind": ["lib"], "name": id},
                     {"kind": ["bin"], "name": format!("{id}d")}]})
         };
-        let described = serde_json::json!({
+        let raw = serde_json::json!({
             "workspace_root": "/w", "workspace_default_members": ["a", "demo"],
             "packages": [package("a", "crates/a"), package("b", "crates/b"),
                 package("demo", "deploy/demo")]});
-        assert_eq!(parse(&described).unwrap().binaries, ["ad"]);
+        assert_eq!(parse(&raw).unwrap().binaries, ["ad"]);
     }
 }

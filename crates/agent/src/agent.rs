@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::DiskRoom;
+use swarm_api::DiskPressure;
 use swarm_ca::Credentials;
-use swarm_dns::host_names::HostNames;
-use swarm_dns::supervisor::{NamesPlace, Supervisor};
+use swarm_dns::host_config::HostResolvConf;
+use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
 use swarm_engine::spec::{Owner, RemoveVolumes};
 use swarm_engine::{ContainerState, Engine, EngineError};
 use swarm_overlay_net::NodeNet;
@@ -17,23 +17,23 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::assignment::Assignments;
-use crate::describe::NodeFacts;
+use crate::attachments::{AgentHandle, Attachments};
+use crate::describe::NodeInfo;
 use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
-use crate::duties::Duties;
-use crate::guests::{Guests, Link};
 use crate::images::fetch::Fetcher;
+use crate::local_state::LocalState;
 use crate::logs;
 use crate::networks::assignment_cache::AssignmentCache;
+use crate::networks::default_bridge::{LOCAL_SUBNETS, LocalAddresses};
 use crate::networks::drain::Drain;
-use crate::networks::local_network::{LOCAL_SUBNETS, LocalAddresses};
 use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
-use crate::tasks::container::{DockerSockets, NodeExecutor, NodeParts};
+use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
 use crate::tasks::lease::Lease;
-use crate::tasks::ledger::Ledger;
-use crate::tasks::report::Reports;
+use crate::tasks::report::StatusQueue;
+use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
 use crate::usage::Meter;
 
@@ -45,7 +45,7 @@ pub struct AgentConfig {
     pub credentials: Credentials,
     pub engine: Engine,
     pub net: NodeNet,
-    pub facts: NodeFacts,
+    pub node_info: NodeInfo,
     /// Folder for the records of tasks and networks.
     pub state_dir: PathBuf,
     /// Addresses of the managers, as they become known.
@@ -53,11 +53,11 @@ pub struct AgentConfig {
     /// The host's resolv.conf(5), for names that the cluster does not know.
     pub resolv_conf: PathBuf,
     /// The process that resolves names for containers.
-    pub names: NamesPlace,
+    pub dns: DnsProcessConfig,
     /// What the node's disks have left.
-    pub disk: watch::Receiver<DiskRoom>,
+    pub disk: watch::Receiver<DiskPressure>,
     /// Containers of this node that belong to no task and are in networks of the cluster.
-    pub guests: Guests,
+    pub attachments: Attachments,
     /// Where tasks find Docker's API.
     pub docker_sockets: DockerSockets,
 }
@@ -69,16 +69,16 @@ pub enum AgentError {
     State { path: PathBuf, source: std::io::Error },
 }
 
-fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<> {
+fn state_error(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<> {
     let path = path.to_owned();
     move |source| AgentError::State { path, source }
 }
 
 /// Opens the ledger. Returns the ids of the tasks in it too.
-fn open_ledger(dir: &Path) -> Result<(Ledger, BTreeSet<String>), AgentError> {
-    let ledger = Ledger::open(dir).map_err(failed(dir))?;
-    let known = ledger.tasks().map_err(failed(dir))?;
-    Ok((ledger, known.into_iter().map(|task| task.id).collect()))
+fn open_task_store(dir: &Path) -> Result<(TaskStore, BTreeSet<String>), AgentError> {
+    let task_store = TaskStore::open(dir).map_err(state_error(dir))?;
+    let tasks = task_store.tasks().map_err(state_error(dir))?;
+    Ok((task_store, tasks.into_iter().map(|task| task.id).collect()))
 }
 
 /// A running agent.
@@ -90,7 +90,7 @@ pub struct Agent {
     doctor: Doctor,
     paths: PathMonitor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    duties: Duties,
+    local_state: LocalState,
     fatal: watch::Sender<Option<String>>,
 }
 
@@ -103,28 +103,28 @@ impl Agent {
         let (session_sender, session) = watch::channel(SessionState::default());
         let (lease_sender, lease) = watch::channel(None);
         let lease = Lease::new(lease);
-        let ledger_dir = config.state_dir.join("tasks");
-        let (ledger, known) = open_ledger(&ledger_dir)?;
+        let task_dir = config.state_dir.join("tasks");
+        let (task_store, task_ids) = open_task_store(&task_dir)?;
         let fetcher = fetcher(&config, &assignments, &session);
         let paths = PathMonitor::new(config.net.clone(), assignments.clone());
         // Networks come before tasks, which need names and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
-        let reports = Reports::new(ledger.clone());
+        let reports = StatusQueue::new(task_store.clone());
         let doctor = Doctor {
             credentials: config.credentials.clone(),
             networks: networks.clone(),
             paths: paths.clone(),
-            facts: Arc::new(config.facts.clone()),
+            node_info: Arc::new(config.node_info.clone()),
             assignments: assignments.clone(),
             session: session.clone(),
             disk: config.disk.clone(),
             reports: reports.clone(),
         };
-        let executor = Arc::new(NodeExecutor::new(NodeParts {
+        let executor = Arc::new(NodeExecutor::new(NodeContext {
             engine: config.engine.clone(),
             networks: networks.clone(),
             fetcher: fetcher.clone(),
-            facts: config.facts,
+            node_info: config.node_info,
             node_id: node_id.clone(),
             assignments: assignments.clone(),
             drain: Drain::new(session.clone()),
@@ -132,23 +132,24 @@ impl Agent {
             docker_sockets: config.docker_sockets,
         }));
         let worker =
-            Worker::restore(executor.clone(), &ledger, reports.clone(), cancel.child_token())
-                .map_err(failed(&ledger_dir))?;
+            Worker::restore(executor.clone(), &task_store, reports.clone(), cancel.child_token())
+                .map_err(state_error(&task_dir))?;
         let fatal = watch::Sender::new(None);
         let actors = Actors { tracker: &tracker, fatal: &fatal };
         // Listed before anything new can begin, so that nothing new is among them.
-        let orphans = Orphans::find(&config.engine, &networks, &known).await;
+        let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
         actors.spawn("cleaner", orphans.remove(config.engine.clone(), networks.clone()));
-        config.guests.begin(Link::new(&session, &assignments, &networks));
-        actors.spawn("guests", config.guests.run(cancel.child_token()));
+        config.attachments.set_agent(AgentHandle::new(&session, &assignments, &networks));
+        actors.spawn("guests", config.attachments.run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
         actors.spawn("path monitor", paths.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         let (meter, usage) = Meter::new(config.engine.clone(), config.state_dir.clone());
         actors.spawn("meter", meter.run(cancel.child_token()));
-        let publishing = logs::run(config.engine, node_id, session.clone(), cancel.child_token());
-        actors.spawn("log publisher", publishing);
+        let log_publisher =
+            logs::run(config.engine, node_id, session.clone(), cancel.child_token());
+        actors.spawn("log publisher", log_publisher);
         let session_config = SessionConfig {
             credentials: config.credentials,
             managers: config.managers,
@@ -163,8 +164,18 @@ impl Agent {
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
-        let duties = Duties { reports, assignments: assignments.clone() };
-        Ok(Self { cancel, tracker, session, fetcher, doctor, paths, assignments, duties, fatal })
+        let local_state = LocalState { reports, assignments: assignments.clone() };
+        Ok(Self {
+            cancel,
+            tracker,
+            session,
+            fetcher,
+            doctor,
+            paths,
+            assignments,
+            local_state,
+            fatal,
+        })
     }
 
     /// Whether there is a session, and what the managers said last.
@@ -204,8 +215,8 @@ impl Agent {
     }
 
     /// What this node has to do, and how far it is.
-    pub fn duties(&self) -> Duties {
-        self.duties.clone()
+    pub fn local_state(&self) -> LocalState {
+        self.local_state.clone()
     }
 
     /// What the managers assigned last.
@@ -237,19 +248,19 @@ async fn restore_networks(
         tracing::warn!(%error, "could not list the host's routes");
         Vec::new()
     });
-    let local = LocalAddresses::open(&dir, &LOCAL_SUBNETS, &routes).map_err(failed(&dir))?;
+    let local = LocalAddresses::open(&dir, &LOCAL_SUBNETS, &routes).map_err(state_error(&dir))?;
     let resolver =
-        Supervisor::open(config.names.clone()).await.map_err(failed(&config.names.dir))?;
+        Supervisor::open(config.dns.clone()).await.map_err(state_error(&config.dns.dir))?;
     let networks = Networks::new(NetworksConfig {
         net: config.net.clone(),
         node_id: config.credentials.identity().node_id.clone(),
         local,
-        guests: config.guests.list(),
-        host_names: HostNames::open(config.resolv_conf.clone()).await,
+        attachments: config.attachments.list(),
+        host_names: HostResolvConf::open(config.resolv_conf.clone()).await,
         resolver,
         cancel,
     });
-    let cache = AssignmentCache::at(&config.state_dir.join("networks"));
+    let cache = AssignmentCache::new(&config.state_dir.join("networks"));
     if let Some(set) = cache.read() {
         networks.restore(&set).await;
     }
@@ -294,14 +305,14 @@ struct Orphans {
 }
 
 impl Orphans {
-    async fn find(engine: &Engine, networks: &Networks, known: &BTreeSet<String>) -> Self {
+    async fn find(engine: &Engine, networks: &Networks, task_ids: &BTreeSet<String>) -> Self {
         let is_orphan = |c: &ContainerState| {
             let task = c.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-            task.is_some_and(|task| !known.contains(task))
+            task.is_some_and(|task| !task_ids.contains(task))
         };
         let containers = engine.list().into_iter().filter(is_orphan).map(|c| c.id).collect();
         let mut sandboxes = networks.sandboxes().await;
-        sandboxes.retain(|id| !known.contains(id));
+        sandboxes.retain(|id| !task_ids.contains(id));
         Self { containers, sandboxes }
     }
 

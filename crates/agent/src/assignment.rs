@@ -21,10 +21,10 @@ pub type ById<T> = BTreeMap<String, Arc<T>>;
 
 /// A message is missing: the stream must be opened again, and begins with a complete message then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("assignments apply to version {applies_to}, this node has {have}")]
+#[error("assignments apply to version {applies_to}, this node has {current}")]
 pub struct MissingMessage {
     pub applies_to: u64,
-    pub have: u64,
+    pub current: u64,
 }
 
 /// Everything assigned to this node, by id.
@@ -63,7 +63,10 @@ impl Assignments {
                 *self = Self { session, ..Self::default() };
             }
             Type::Incremental if message.applies_to != self.version => {
-                return Err(MissingMessage { applies_to: message.applies_to, have: self.version });
+                return Err(MissingMessage {
+                    applies_to: message.applies_to,
+                    current: self.version,
+                });
             }
             Type::Incremental => {}
         }
@@ -71,23 +74,23 @@ impl Assignments {
             let action = change.action();
             let Some(item) = change.assignment.and_then(|a| a.item) else { continue };
             match action {
-                Action::Update => self.put(item),
-                Action::Remove => self.take(&item),
+                Action::Update => self.insert(item),
+                Action::Remove => self.remove(&item),
             }
         }
         self.version = message.results_in;
         Ok(())
     }
 
-    fn put(&mut self, item: Item) {
+    fn insert(&mut self, item: Item) {
         match item {
             Item::Task(t) => drop(self.tasks.insert(t.id.clone(), t.into())),
             Item::Secret(s) => {
-                self.mark(&s.id, s.is_template);
+                self.set_template(&s.id, s.is_template);
                 self.secrets.insert(s.id, data(s.data));
             }
             Item::Config(c) => {
-                self.mark(&c.id, c.is_template);
+                self.set_template(&c.id, c.is_template);
                 self.configs.insert(c.id, data(c.data));
             }
             Item::Network(n) => drop(self.networks.insert(n.id.clone(), n.into())),
@@ -104,7 +107,7 @@ impl Assignments {
         }
     }
 
-    fn mark(&mut self, id: &str, is_template: bool) {
+    fn set_template(&mut self, id: &str, is_template: bool) {
         if is_template {
             self.templates.insert(id.to_owned());
         } else {
@@ -112,11 +115,11 @@ impl Assignments {
         }
     }
 
-    fn take(&mut self, item: &Item) {
+    fn remove(&mut self, item: &Item) {
         if let Item::Secret(SecretAssignment { id, .. })
         | Item::Config(ConfigAssignment { id, .. }) = item
         {
-            self.mark(id, false);
+            self.set_template(id, false);
         }
         match item {
             Item::Task(task) => drop(self.tasks.remove(&task.id)),
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_complete_message_replaces_everything() {
+    fn complete_message_replaces_all_assignments() {
         let mut set = Assignments::default();
         set.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
         set.apply(message(Type::Complete, (0, 5), &[("b", Action::Update)])).unwrap();
@@ -179,11 +182,11 @@ mod tests {
     }
 
     #[test]
-    fn a_break_in_the_chain_changes_nothing_and_is_told() {
+    fn rejects_version_gap_without_changes() {
         let mut set = Assignments::default();
         set.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
-        let broken = set.apply(message(Type::Incremental, (2, 3), &[("a", Action::Remove)]));
-        assert_eq!(broken, Err(MissingMessage { applies_to: 2, have: 1 }));
+        let result = set.apply(message(Type::Incremental, (2, 3), &[("a", Action::Remove)]));
+        assert_eq!(result, Err(MissingMessage { applies_to: 2, current: 1 }));
         assert!(set.tasks.contains_key("a"));
         set.apply(message(Type::Incremental, (1, 2), &[("a", Action::Remove)])).unwrap();
         assert!(set.tasks.is_empty());

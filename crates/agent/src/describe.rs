@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use swarm_api::constraint::architecture;
+use swarm_api::constraint::normalize_arch;
 use swarm_api::template::Context;
 use swarm_api::{
     Driver, EngineDescription, GenericResource, NodeDescription, Platform, Plugin, Resources, Task,
-    level,
+    feature_gate,
 };
 
 /// Nano-CPUs in one CPU.
-const NANO: i64 = 1_000_000_000;
+const NANO_CPUS_PER_CPU: i64 = 1_000_000_000;
 /// A change of the memory counts if it is more than this fraction of it: virtual machines lend each other small amounts all the
 /// time.
-const MEMORY_STEP: u64 = 64;
-const HOSTNAME: &str = "/proc/sys/kernel/hostname";
+const MEMORY_CHANGE_DIVISOR: u64 = 64;
+const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 
 /// The facts about this node.
 #[derive(Debug, Clone)]
-pub struct NodeFacts {
+pub struct NodeInfo {
     /// The hostname that the daemon was given; `None` for the kernel's.
     hostname: Option<String>,
     /// Address for the traffic of overlay networks.
@@ -41,7 +41,7 @@ pub struct NodeFacts {
     memory_bytes: Arc<AtomicI64>,
 }
 
-impl NodeFacts {
+impl NodeInfo {
     pub fn new(
         hostname: Option<String>,
         data_path_addr: String,
@@ -64,7 +64,7 @@ impl NodeFacts {
     }
 
     /// The same node, which clients reach at these HOST:PORT, and which serves other machines on these ports.
-    pub fn serving_clients_at(self, client_addrs: Vec<String>, client_ports: Vec<u32>) -> Self {
+    pub fn with_client_endpoints(self, client_addrs: Vec<String>, client_ports: Vec<u32>) -> Self {
         Self { client_addrs, client_ports, ..self }
     }
 
@@ -78,11 +78,14 @@ impl NodeFacts {
     }
 
     fn memory_bytes(&self) -> i64 {
-        let known = self.memory_bytes.load(Ordering::Relaxed);
-        let read = std::fs::read_to_string("/proc/meminfo").ok();
-        let now = damped(known, read.as_deref().and_then(total_memory).unwrap_or(known));
-        self.memory_bytes.store(now, Ordering::Relaxed);
-        now
+        let previous = self.memory_bytes.load(Ordering::Relaxed);
+        let meminfo = std::fs::read_to_string("/proc/meminfo").ok();
+        let current = apply_hysteresis(
+            previous,
+            meminfo.as_deref().and_then(total_memory).unwrap_or(previous),
+        );
+        self.memory_bytes.store(current, Ordering::Relaxed);
+        current
     }
 
     pub fn describe(&self) -> NodeDescription {
@@ -90,7 +93,7 @@ impl NodeFacts {
             hostname: self.hostname(),
             platform: Some(platform()),
             resources: Some(Resources {
-                nano_cpus: cpus().saturating_mul(NANO),
+                nano_cpus: cpus().saturating_mul(NANO_CPUS_PER_CPU),
                 memory_bytes: self.memory_bytes(),
                 generic: self.generic.clone(),
                 ..Resources::default()
@@ -110,7 +113,7 @@ impl NodeFacts {
             host_routes: Vec::new(),
             host_ports: Vec::new(),
             host_udp_ports: Vec::new(),
-            level: level::PRESENT,
+            feature_level: feature_gate::CURRENT_LEVEL,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),
             certificate_names: self.certificate_names.clone(),
@@ -149,14 +152,14 @@ fn plugins() -> Vec<Plugin> {
 
 fn platform() -> Platform {
     Platform {
-        architecture: architecture(std::env::consts::ARCH).to_owned(),
+        architecture: normalize_arch(std::env::consts::ARCH).to_owned(),
         os: std::env::consts::OS.into(),
     }
 }
 
 /// The kernel's hostname.
 pub fn kernel_hostname() -> String {
-    std::fs::read_to_string(HOSTNAME).unwrap_or_default().trim_end().to_owned()
+    std::fs::read_to_string(HOSTNAME_PATH).unwrap_or_default().trim_end().to_owned()
 }
 
 /// The number of CPUs that the daemon may use; 0 if it is unknown.
@@ -166,8 +169,12 @@ fn cpus() -> i64 {
 }
 
 /// The amount to tell: `known`, or `now` if it differs much.
-fn damped(known: i64, now: i64) -> i64 {
-    if now.abs_diff(known) > known.unsigned_abs() / MEMORY_STEP { now } else { known }
+fn apply_hysteresis(previous: i64, current: i64) -> i64 {
+    if current.abs_diff(previous) > previous.unsigned_abs() / MEMORY_CHANGE_DIVISOR {
+        current
+    } else {
+        previous
+    }
 }
 
 /// `MemTotal` of /proc/meminfo (proc_meminfo(5)), in bytes.
@@ -182,25 +189,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_host_lends_for_a_while_is_no_other_amount_of_memory() {
-        assert_eq!([damped(0, 5), damped(6400, 6500), damped(6400, 6501)], [5, 6400, 6501]);
-        assert_eq!([damped(6400, 6300), damped(6400, 3200)], [6400, 3200]);
+    fn ignores_small_memory_changes() {
+        assert_eq!(
+            [apply_hysteresis(0, 5), apply_hysteresis(6400, 6500), apply_hysteresis(6400, 6501)],
+            [5, 6400, 6501]
+        );
+        assert_eq!([apply_hysteresis(6400, 6300), apply_hysteresis(6400, 3200)], [6400, 3200]);
     }
 
     #[test]
-    fn a_node_has_the_name_that_it_was_given_or_its_kernel_s_of_now() {
-        let facts = |named: Option<&str>| {
-            let named = named.map(str::to_owned);
-            NodeFacts::new(named, String::new(), String::new(), BTreeMap::new(), Vec::new())
+    fn uses_configured_or_current_kernel_hostname() {
+        let info = |hostname: Option<&str>| {
+            let hostname = hostname.map(str::to_owned);
+            NodeInfo::new(hostname, String::new(), String::new(), BTreeMap::new(), Vec::new())
         };
-        assert_eq!(facts(Some("m1")).hostname(), "m1");
-        let kernel = std::fs::read_to_string(HOSTNAME).unwrap();
-        assert_eq!(facts(None).describe().hostname, kernel.trim_end());
-        assert!(facts(None).describe().resources.unwrap().memory_bytes > 0);
+        assert_eq!(info(Some("m1")).hostname(), "m1");
+        let kernel = std::fs::read_to_string(HOSTNAME_PATH).unwrap();
+        assert_eq!(info(None).describe().hostname, kernel.trim_end());
+        assert!(info(None).describe().resources.unwrap().memory_bytes > 0);
     }
 
     #[test]
-    fn memory_is_read_in_bytes() {
+    fn parses_total_memory_in_bytes() {
         assert_eq!(total_memory("MemTotal:       1024 kB\nMemFree: 1 kB\n"), Some(1 << 20));
         assert_eq!(total_memory("MemFree: 1 kB\n"), None);
     }

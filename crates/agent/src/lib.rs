@@ -13,12 +13,12 @@
 
 mod agent;
 pub mod assignment;
+mod attachment_set;
+pub mod attachments;
 pub mod describe;
 pub mod doctor;
-mod duties;
-mod guest_list;
-pub mod guests;
 pub mod images;
+mod local_state;
 mod logs;
 pub mod networks;
 mod peer_service;
@@ -30,8 +30,8 @@ mod volume_service;
 
 pub use self::images::service::ImageService;
 pub use agent::{Agent, AgentConfig, AgentError, remove_containers};
-pub use describe::NodeFacts;
-pub use duties::Duties;
+pub use describe::NodeInfo;
+pub use local_state::LocalState;
 pub use peer_service::PeerService;
 pub use tasks::container::DockerSockets;
 pub use tasks::report::StatusChange;

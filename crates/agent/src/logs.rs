@@ -28,15 +28,15 @@ use crate::session_state::{SessionState, next_connection};
 /// Label with the id of a container's task.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 /// Lines in one message. A line, or part of one, has at most 16 KiB, so a message stays below 1 MiB, and gRPC allows 4.
-const BATCH_LINES: usize = 60;
+const MAX_BATCH_LINES: usize = 60;
 /// Messages that wait for a slow manager. When there are more, readers of logs pause, and containers do not.
-const QUEUE: usize = 16;
+const QUEUE_SIZE: usize = 16;
 /// Pause after the stream of subscriptions has ended while the session goes on.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Between two looks whether a task that is followed has its container by now.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long that is waited for: its image may have to be fetched. After that, or if it was removed, readers are told.
-const CONTAINER_WITHIN: Duration = Duration::from_secs(300);
+const CONTAINER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Publishes logs of node `node_id` until cancelled, over whatever session there is.
 pub async fn run(
@@ -53,18 +53,18 @@ pub async fn run(
                 None => std::future::pending().await,
             }
         };
-        let ended = tokio::select! {
+        let result = tokio::select! {
             () = cancel.cancelled() => return,
             next = next_connection(&mut session, connection.as_ref()) => {
                 connection = next;
                 continue;
             }
-            ended = listening => ended,
+            result = listening => result,
         };
-        if let Err(status) = ended {
+        if let Err(status) = result {
             tracing::debug!(reason = %status.message(), "log subscriptions ended");
         }
-        if cancel.run_until_cancelled(sleep(RETRY)).await.is_none() {
+        if cancel.run_until_cancelled(sleep(RETRY_DELAY)).await.is_none() {
             return;
         }
     }
@@ -74,26 +74,26 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
     let mut client = LogBrokerClient::new(channel);
     let request = ListenSubscriptionsRequest {};
     let mut stream = client.listen_subscriptions(request).await?.into_inner();
-    let mut open: HashMap<String, CancellationToken> = HashMap::new();
+    let mut active: HashMap<String, CancellationToken> = HashMap::new();
     let tracker = TaskTracker::new();
     // Dropping the guard ends every publication when this function returns.
-    let all = CancellationToken::new();
-    let _guard = all.clone().drop_guard();
+    let parent = CancellationToken::new();
+    let _guard = parent.clone().drop_guard();
     while let Some(message) = stream.message().await? {
-        if let Some(token) = open.remove(&message.id) {
+        if let Some(token) = active.remove(&message.id) {
             token.cancel();
         }
         if message.close {
             continue;
         }
-        let token = all.child_token();
-        open.insert(message.id.clone(), token.clone());
-        open.retain(|_, token| !token.is_cancelled());
+        let token = parent.child_token();
+        active.insert(message.id.clone(), token.clone());
+        active.retain(|_, token| !token.is_cancelled());
         let (engine, node_id, client) = (engine.clone(), node_id.to_owned(), client.clone());
         tracker.spawn(async move {
             let publishing = publish(engine, node_id, client, message);
-            let ended = token.run_until_cancelled(publishing).await;
-            if let Some(Err(status)) = ended {
+            let result = token.run_until_cancelled(publishing).await;
+            if let Some(Err(status)) = result {
                 tracing::debug!(reason = %status.message(), "could not publish logs");
             }
             token.cancel();
@@ -109,21 +109,22 @@ async fn publish(
     mut client: LogBrokerClient<Channel>,
     subscription: SubscriptionMessage,
 ) -> Result<(), Status> {
-    let (sender, receiver) = mpsc::channel(QUEUE);
+    let (sender, receiver) = mpsc::channel(QUEUE_SIZE);
     let reading = async move {
         let options = subscription.options.clone().unwrap_or_default();
         let containers = engine.list();
         let readers = subscription.task_ids.iter().map(|task_id| {
-            let known = container_of(task_id, &containers);
+            let existing = find_container(task_id, &containers);
             let (engine, node_id, options, sender) = (&engine, &node_id, &options, &sender);
             let subscription_id = &subscription.id;
             async move {
-                let container = match known {
+                let container = match existing {
                     None if options.follow => {
-                        let awaited = timeout(CONTAINER_WITHIN, awaited(engine, task_id, sender));
-                        awaited.await.ok().flatten()
+                        let wait =
+                            timeout(CONTAINER_TIMEOUT, wait_for_container(engine, task_id, sender));
+                        wait.await.ok().flatten()
                     }
-                    known => known,
+                    existing => existing,
                 };
                 read_task(engine, node_id, subscription_id, task_id, container, options, sender)
                     .await;
@@ -139,11 +140,11 @@ async fn publish(
         let _ = sender.send(done).await;
     };
     let call = client.publish_logs(ReceiverStream::new(receiver));
-    let (answer, ()) = tokio::join!(call, reading);
-    answer.map(drop)
+    let (response, ()) = tokio::join!(call, reading);
+    response.map(drop)
 }
 
-fn container_of(task_id: &str, containers: &[ContainerState]) -> Option<ContainerState> {
+fn find_container(task_id: &str, containers: &[ContainerState]) -> Option<ContainerState> {
     let has_label = |container: &&ContainerState| {
         let labels = container.task_labels();
         labels.and_then(|labels| labels.get(TASK_LABEL)).is_some_and(|id| id == task_id)
@@ -152,18 +153,18 @@ fn container_of(task_id: &str, containers: &[ContainerState]) -> Option<Containe
 }
 
 /// Waits for the container of a task that is about to run, as long as somebody reads.
-async fn awaited(
+async fn wait_for_container(
     engine: &Engine,
     task_id: &str,
     reader: &mpsc::Sender<PublishLogsMessage>,
 ) -> Option<ContainerState> {
     loop {
-        if let Some(container) = container_of(task_id, &engine.list()) {
+        if let Some(container) = find_container(task_id, &engine.list()) {
             return Some(container);
         }
         tokio::select! {
             () = reader.closed() => return None,
-            () = sleep(LOOK) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -177,15 +178,15 @@ async fn read_task(
     options: &LogOptions,
     sender: &mpsc::Sender<PublishLogsMessage>,
 ) {
-    let message = |messages, gaps| PublishLogsMessage {
+    let message = |messages, read_errors| PublishLogsMessage {
         subscription_id: subscription_id.to_owned(),
         messages,
-        gaps,
+        read_errors,
         done: false,
     };
     let Some(container) = container else {
-        let gap = format!("task {task_id} has no container on node {node_id}");
-        let _ = sender.send(message(Vec::new(), vec![gap])).await;
+        let read_error = format!("task {task_id} has no container on node {node_id}");
+        let _ = sender.send(message(Vec::new(), vec![read_error])).await;
         return;
     };
     let context = LogContext {
@@ -196,34 +197,36 @@ async fn read_task(
     let lines = match engine.logs(&container.id, read_options(options)) {
         Ok(lines) => lines,
         Err(error) => {
-            let gap = format!("task {task_id} on node {node_id}: {error}");
-            let _ = sender.send(message(Vec::new(), vec![gap])).await;
+            let read_error = format!("task {task_id} on node {node_id}: {error}");
+            let _ = sender.send(message(Vec::new(), vec![read_error])).await;
             return;
         }
     };
-    let mut batches = pin!(lines.ready_chunks(BATCH_LINES));
+    let mut batches = pin!(lines.ready_chunks(MAX_BATCH_LINES));
     while let Some(batch) = batches.next().await {
         let mut messages = Vec::with_capacity(batch.len());
-        let mut gaps = Vec::new();
+        let mut read_errors = Vec::new();
         for line in batch {
             match line {
                 Ok(line) => messages.push(LogMessage {
                     context: Some(context.clone()),
                     timestamp: Some(from_nanos(i64::try_from(line.time).unwrap_or(i64::MAX))),
-                    stream: stream_of(line.stream).into(),
+                    stream: to_log_stream(line.stream).into(),
                     data: line.data.to_vec(),
                     partial: line.partial,
                 }),
-                Err(error) => gaps.push(format!("task {task_id} on node {node_id}: {error}")),
+                Err(error) => {
+                    read_errors.push(format!("task {task_id} on node {node_id}: {error}"))
+                }
             }
         }
-        if sender.send(message(messages, gaps)).await.is_err() {
+        if sender.send(message(messages, read_errors)).await.is_err() {
             return;
         }
     }
 }
 
-fn stream_of(stream: EngineStream) -> LogStream {
+fn to_log_stream(stream: EngineStream) -> LogStream {
     match stream {
         EngineStream::Stdout => LogStream::Stdout,
         EngineStream::Stderr | EngineStream::Engine => LogStream::Stderr,
@@ -231,13 +234,13 @@ fn stream_of(stream: EngineStream) -> LogStream {
 }
 
 fn read_options(options: &LogOptions) -> ReadOptions {
-    let wants =
+    let includes =
         |stream: LogStream| options.streams.is_empty() || options.streams.contains(&stream.into());
     ReadOptions {
         follow: options.follow,
         tail: u64::try_from(options.tail).ok(),
         since: options.since.as_ref().map(to_nanos).and_then(|n| u64::try_from(n).ok()),
-        stdout: wants(LogStream::Stdout),
-        stderr: wants(LogStream::Stderr),
+        stdout: includes(LogStream::Stdout),
+        stderr: includes(LogStream::Stderr),
     }
 }

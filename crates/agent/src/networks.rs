@@ -3,15 +3,15 @@
 //! namespaces (sandboxes) here.
 
 pub(crate) mod assignment_cache;
+mod attachments;
+pub mod connections;
+pub(crate) mod default_bridge;
+pub(crate) mod dns;
 pub mod drain;
-mod guests;
 pub(crate) mod host_network;
-pub(crate) mod local_network;
-pub(crate) mod names;
 pub mod plan;
+mod refcount;
 pub(crate) mod repair;
-mod standing;
-pub mod traffic;
 mod tunnel_keys;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -22,7 +22,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 use swarm_api::{DnsConfig, Driver, NetworkAssignment, TunnelKey};
-use swarm_dns::host_names::HostNames;
+use swarm_dns::host_config::HostResolvConf;
 use swarm_dns::resolv_conf::ResolvConf;
 use swarm_dns::supervisor::Supervisor;
 use swarm_overlay_net::{
@@ -32,15 +32,15 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use self::dns::DnsSettings;
 pub use self::host_network::HostNetwork;
-use self::names::DnsSettings;
 use crate::assignment::Assignments;
-use crate::guest_list::GuestList;
+use crate::attachment_set::AttachmentSet;
 use crate::networks::assignment_cache::AssignmentCache;
+use crate::networks::default_bridge::{LOCAL_NETWORK, LocalAddresses};
 use crate::networks::drain::Applied;
-use crate::networks::local_network::{LOCAL_NETWORK, LocalAddresses};
+use crate::networks::refcount::NetworkRefs;
 use crate::networks::repair::log::Repairs;
-use crate::networks::standing::Standing;
 
 /// Time between two comparisons of the kernel's state with what was applied.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
@@ -48,10 +48,10 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// What was made of the assignments last, so that only what differs is applied again.
 #[derive(Default)]
 struct LastApplied {
-    names: HashMap<String, names::zone::NetworkNames>,
+    dns_records: HashMap<String, dns::zone::NetworkRecords>,
     tables: HashMap<String, NetworkTable>,
     /// Networks of which the guests' resolver has the names.
-    of_guests: BTreeSet<String>,
+    attachment_zones: BTreeSet<String>,
 }
 
 /// The networks of this node. Clones share them.
@@ -64,23 +64,23 @@ struct Shared {
     net: NodeNet,
     node_id: String,
     resolver: Supervisor,
-    standing: Standing,
+    refs: NetworkRefs,
     applied: watch::Sender<Applied>,
     /// Public keys of this node for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
     /// Macvlan networks, which the data plane does not list.
-    lans: Mutex<BTreeMap<String, MacvlanNetwork>>,
+    macvlans: Mutex<BTreeMap<String, MacvlanNetwork>>,
     internal: Mutex<BTreeSet<String>>,
     ingress: Mutex<Option<String>>,
     local: LocalAddresses,
-    guests: GuestList,
+    attachments: AttachmentSet,
     repairs: Repairs,
     /// Asks for the assignments to be applied again.
     reapply: Notify,
     cancel: CancellationToken,
     /// The host's resolver settings, for names that the cluster does not know.
-    host_names: HostNames,
+    host_names: HostResolvConf,
     /// The settings of the host with which the tasks' resolvers work now.
     applied_host_names: Mutex<ResolvConf>,
     /// By task, how its resolver works.
@@ -112,8 +112,8 @@ pub(crate) struct NetworksConfig {
     pub net: NodeNet,
     pub node_id: String,
     pub local: LocalAddresses,
-    pub guests: GuestList,
-    pub host_names: HostNames,
+    pub attachments: AttachmentSet,
+    pub host_names: HostResolvConf,
     pub resolver: Supervisor,
     pub cancel: CancellationToken,
 }
@@ -126,31 +126,32 @@ pub enum NetworksError {
     #[error(transparent)]
     Net(#[from] NetError),
     #[error("names of the task: {0}")]
-    Names(#[source] std::io::Error),
+    Dns(#[source] std::io::Error),
     #[error("no address is free in the node's local network {0}")]
-    LocalFull(Ipv4Net),
+    AddressesExhausted(Ipv4Net),
 }
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig { net, node_id, local, guests, host_names, resolver, cancel } = config;
+        let NetworksConfig { net, node_id, local, attachments, host_names, resolver, cancel } =
+            config;
         let shared = Shared {
             net,
             node_id,
             resolver,
-            standing: Standing::default(),
+            refs: NetworkRefs::default(),
             applied: watch::Sender::default(),
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
-            lans: Mutex::default(),
+            macvlans: Mutex::default(),
             internal: Mutex::default(),
             ingress: Mutex::default(),
             local,
-            guests,
+            attachments,
             repairs: Repairs::default(),
             reapply: Notify::new(),
             cancel,
-            applied_host_names: Mutex::new(host_names.known()),
+            applied_host_names: Mutex::new(host_names.current()),
             host_names,
             dns_settings: Mutex::default(),
         };
@@ -158,13 +159,13 @@ impl Networks {
     }
 
     /// The host's resolver settings.
-    pub fn host_names(&self) -> &HostNames {
+    pub fn host_names(&self) -> &HostResolvConf {
         &self.shared.host_names
     }
 
     /// How many questions for names the tasks have asked; `None` if the resolver does not answer.
-    pub async fn questions(&self) -> Option<u64> {
-        self.shared.resolver.questions().await.ok()
+    pub async fn dns_query_count(&self) -> Option<u64> {
+        self.shared.resolver.query_count().await.ok()
     }
 
     /// The assignments that the kernel and the resolvers are equal to now.
@@ -188,16 +189,16 @@ impl Networks {
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
     ) {
-        let over = CancellationToken::new();
+        let done = CancellationToken::new();
         let watched = assignments.clone();
-        let follow = async {
-            self.follow(assignments, cache).await;
-            over.cancel();
+        let apply_loop = async {
+            self.apply_loop(assignments, cache).await;
+            done.cancel();
         };
-        tokio::join!(follow, self.keep_repaired(&over), self.watch_host(watched, &over));
+        tokio::join!(apply_loop, self.repair_loop(&done), self.watch_host(watched, &done));
     }
 
-    async fn follow(
+    async fn apply_loop(
         &self,
         mut assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
@@ -211,9 +212,9 @@ impl Networks {
                 self.apply(&set, &mut last).await;
                 // Reported even if something failed: it is tried again soon, and tasks that stop would wait for it.
                 let applied = Applied { session_id: set.session.clone(), version: set.version };
-                self.shared
-                    .applied
-                    .send_if_modified(|known| std::mem::replace(known, applied.clone()) != applied);
+                self.shared.applied.send_if_modified(|current| {
+                    std::mem::replace(current, applied.clone()) != applied
+                });
             }
             tokio::select! {
                 () = self.shared.cancel.cancelled() => break,
@@ -237,7 +238,7 @@ impl Networks {
         *self.shared.ingress.lock() = ingress.map(|n| n.id.clone());
         for network in set.networks.values() {
             let outcome = match plan::driver(network) {
-                Driver::Macvlan => self.note_lan(network),
+                Driver::Macvlan => self.record_macvlan(network),
                 Driver::Overlay | Driver::Bridge => {
                     match plan::table(set, network, &self.shared.node_id) {
                         Ok(table) if last.tables.get(&network.id) == Some(&table) => {
@@ -249,13 +250,13 @@ impl Networks {
                 }
             };
             // Names come after the routes to what they mean. If that fails, the next repair tries it again.
-            if let Err(error) = self.apply_names(set, network, last).await {
+            if let Err(error) = self.apply_dns_records(set, network, last).await {
                 tracing::warn!(
                     network = %network.id, %error,
                     "could not update the names of a network"
                 );
             }
-            self.shared.standing.publish(&network.id, outcome);
+            self.shared.refs.publish(&network.id, outcome);
         }
         if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(set)).await {
             tracing::warn!(%error, "could not apply the published ports");
@@ -264,20 +265,20 @@ impl Networks {
 
     /// Removes networks that are not assigned any more. They go before new ones come, which may have the same VNI.
     async fn remove_stale(&self, set: &Assignments, last: &mut LastApplied) {
-        let mut known = self.shared.net.list().await;
-        known.extend(self.shared.resolver.networks().await);
-        known.retain(|id| !id.starts_with(NODE_PREFIX));
-        for id in known {
-            let wanted = id == LOCAL_NETWORK
+        let mut existing = self.shared.net.list().await;
+        existing.extend(self.shared.resolver.networks().await);
+        existing.retain(|id| !id.starts_with(NODE_PREFIX));
+        for id in existing {
+            let is_needed = id == LOCAL_NETWORK
                 || set.networks.contains_key(&id)
-                || self.shared.guests.are_in(&id);
-            if wanted || !self.shared.standing.retire(&id) {
+                || self.shared.attachments.uses_network(&id);
+            if is_needed || !self.shared.refs.try_remove(&id) {
                 continue;
             }
-            last.names.remove(&id);
+            last.dns_records.remove(&id);
             last.tables.remove(&id);
-            self.unname_for_guests(&id, last).await;
-            self.shared.lans.lock().remove(&id);
+            self.remove_attachment_zone(&id, last).await;
+            self.shared.macvlans.lock().remove(&id);
             if let Err(error) = self.shared.resolver.remove_zone(&id).await {
                 tracing::warn!(network = %id, %error, "could not remove the names of a network");
             }
@@ -288,9 +289,9 @@ impl Networks {
     }
 
     /// A macvlan network has nothing in the kernel before a task joins it.
-    fn note_lan(&self, network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, String> {
-        let lan = plan::lan(network).map_err(|error| error.to_string())?;
-        self.shared.lans.lock().insert(network.id.clone(), lan);
+    fn record_macvlan(&self, network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, String> {
+        let macvlan = plan::macvlan(network).map_err(|error| error.to_string())?;
+        self.shared.macvlans.lock().insert(network.id.clone(), macvlan);
         Ok(Vec::new())
     }
 
@@ -308,7 +309,7 @@ impl Networks {
                 Ok(subnets)
             }
             // The managers send it with the first assignments. Tasks that wait for the network say so.
-            Err(error @ NetError::NoSecretYet(_)) => Err(error.to_string()),
+            Err(error @ NetError::SecretUnavailable(_)) => Err(error.to_string()),
             Err(error) => {
                 tracing::warn!(network = %id, name = %name, %error, "could not apply a network");
                 Err(error.to_string())
@@ -325,50 +326,53 @@ impl Networks {
     ) -> Result<Sandbox, NetworksError> {
         let ids: BTreeSet<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
         // The networks that it leaves stay in use until it has left them.
-        self.shared.standing.hold(task_id, &ids);
+        self.shared.refs.acquire(task_id, &ids);
         let needs_local = if spec.resumed {
-            self.shared.local.has(task_id)
+            self.shared.local.contains(task_id)
         } else {
-            self.shared.standing.ready(&spec.attachments).await?;
+            self.shared.refs.wait_ready(&spec.attachments).await?;
             spec.needs_local
         };
-        let known = self.shared.net.list().await;
-        let (ours, lans): (Vec<_>, Vec<_>) =
-            spec.attachments.iter().partition(|(id, _)| known.contains(id));
-        let mut all: Vec<Attachment> =
-            ours.into_iter().map(|(id, address)| attachment(id, *address)).collect();
+        let existing = self.shared.net.list().await;
+        let (managed, macvlans): (Vec<_>, Vec<_>) =
+            spec.attachments.iter().partition(|(id, _)| existing.contains(id));
+        let mut attachments: Vec<Attachment> =
+            managed.into_iter().map(|(id, address)| attachment(id, *address)).collect();
         if needs_local {
-            all.push(self.local_attachment(task_id).await?);
+            attachments.push(self.local_attachment(task_id).await?);
         }
-        let dns_settings = DnsSettings::of(&spec, needs_local);
+        let dns_settings = DnsSettings::from_spec(&spec, needs_local);
         let net = &self.shared.net;
         let sandbox = if spec.private {
-            net.create_private_sandbox(task_id, all, spec.ports).await?
+            net.create_private_sandbox(task_id, attachments, spec.ports).await?
         } else {
-            net.create_sandbox(task_id, all, spec.ports).await?
+            net.create_sandbox(task_id, attachments, spec.ports).await?
         };
         // After a restart the sandbox is in them already, and the managers may not have described them yet.
         if !spec.resumed {
-            self.join_lans(task_id, &lans).await?;
+            self.attach_macvlans(task_id, &macvlans).await?;
         }
-        if self.shared.standing.settle(task_id, ids) {
+        if self.shared.refs.replace(task_id, ids) {
             self.shared.reapply.notify_one();
         }
-        self.serve_names(task_id, dns_settings).await?;
+        self.serve_dns(task_id, dns_settings).await?;
         self.serve_proxied(task_id, &spec.attachments, &spec.proxied).await?;
         Ok(sandbox)
     }
 
     /// Attaches a task to macvlan networks.
-    async fn join_lans(
+    async fn attach_macvlans(
         &self,
         task_id: &str,
         attachments: &[&(String, Ipv4Addr)],
     ) -> Result<(), NetworksError> {
         for (id, address) in attachments {
-            let lan = self.shared.lans.lock().get(id).cloned();
-            let gone = || NetError::UnknownNetwork(id.clone());
-            self.shared.net.attach_macvlan(task_id, &lan.ok_or_else(gone)?, *address).await?;
+            let macvlan = self.shared.macvlans.lock().get(id).cloned();
+            let not_found = || NetError::UnknownNetwork(id.clone());
+            self.shared
+                .net
+                .attach_macvlan(task_id, &macvlan.ok_or_else(not_found)?, *address)
+                .await?;
         }
         Ok(())
     }
@@ -385,17 +389,18 @@ impl Networks {
     /// The task's address in the node's local network, if it has one.
     pub async fn local_address(&self, task_id: &str) -> Option<IpAddr> {
         let (local, id) = (self.shared.local.clone(), task_id.to_owned());
-        let look = move || local.has(&id).then(|| local.assign(&id)).flatten();
-        tokio::task::spawn_blocking(look).await.ok().flatten().map(IpAddr::V4)
+        let lookup = move || local.contains(&id).then(|| local.assign(&id)).flatten();
+        tokio::task::spawn_blocking(lookup).await.ok().flatten().map(IpAddr::V4)
     }
 
     async fn local_attachment(&self, task_id: &str) -> Result<Attachment, NetworksError> {
         let local = &self.shared.local;
         let subnet = local.subnet();
-        let gateway = plan::first_address(subnet).ok_or(NetworksError::LocalFull(subnet))?;
+        let gateway =
+            plan::first_address(subnet).ok_or(NetworksError::AddressesExhausted(subnet))?;
         let (local, id) = (local.clone(), task_id.to_owned());
-        let taken = tokio::task::spawn_blocking(move || local.assign(&id)).await;
-        let address = taken.ok().flatten().ok_or(NetworksError::LocalFull(subnet))?;
+        let assigned = tokio::task::spawn_blocking(move || local.assign(&id)).await;
+        let address = assigned.ok().flatten().ok_or(NetworksError::AddressesExhausted(subnet))?;
         let table = NetworkTable {
             id: LOCAL_NETWORK.into(),
             name: LOCAL_NETWORK.into(),
@@ -421,21 +426,21 @@ impl Networks {
     /// Removes a task's network namespace. Does nothing if there is none.
     pub async fn release(&self, task_id: &str) -> Result<(), NetworksError> {
         self.shared.dns_settings.lock().remove(task_id);
-        self.shared.resolver.forget(task_id).await.map_err(NetworksError::Names)?;
+        self.shared.resolver.remove_task(task_id).await.map_err(NetworksError::Dns)?;
         self.shared.net.delete_sandbox(task_id).await?;
         let (local, id) = (self.shared.local.clone(), task_id.to_owned());
         // The task cannot panic, and would only lose a local address.
         let _ = tokio::task::spawn_blocking(move || local.release(&id)).await;
-        self.shared.standing.leave(task_id);
+        self.shared.refs.release(task_id);
         self.shared.reapply.notify_one();
         Ok(())
     }
 
     /// Ids of the tasks' sandboxes that the kernel holds now.
     pub async fn sandboxes(&self) -> Vec<String> {
-        let mut all = self.shared.net.sandboxes().await;
-        all.retain(|id| !id.starts_with(NODE_PREFIX));
-        all
+        let mut ids = self.shared.net.sandboxes().await;
+        ids.retain(|id| !id.starts_with(NODE_PREFIX));
+        ids
     }
 }
 

@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt};
 use swarm_api::peer_server::Peer;
 use swarm_api::{
     BlobChunk, DiagnoseNodeRequest, FetchBlobRequest, FindImageRequest, FindImageResponse,
-    FindNetworkRequest, FindNetworkResponse, NodeDiagnosis,
+    NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
@@ -26,7 +26,7 @@ use crate::images::source::ImageSource;
 /// Serves [`Peer`].
 pub struct PeerService {
     images: ImageSource,
-    own_id: String,
+    local_id: String,
     doctor: Doctor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     paths: PathMonitor,
@@ -34,24 +34,24 @@ pub struct PeerService {
 
 impl PeerService {
     /// Node `own_id` is this one. It may ask too, when its manager does.
-    pub fn new(engine: &Engine, agent: &Agent, own_id: String) -> Self {
+    pub fn new(engine: &Engine, agent: &Agent, local_id: String) -> Self {
         let (doctor, paths) = (agent.doctor(), agent.paths());
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };
-        Self { images, own_id, doctor, assignments: agent.assignments(), paths }
+        Self { images, local_id, doctor, assignments: agent.assignments(), paths }
     }
 
     /// Returns the id of the calling node.
-    fn admit<T>(&self, request: &Request<T>) -> Result<String, Status> {
+    fn authorize<T>(&self, request: &Request<T>) -> Result<String, Status> {
         let Some(Caller::Node { node_id, .. }) = request.extensions().get::<Caller>() else {
             return Err(Status::unauthenticated("only members of the cluster may ask this"));
         };
-        let known =
+        let is_peer =
             self.assignments.borrow().as_ref().is_some_and(|s| s.peers.contains_key(node_id));
-        if known || *node_id == self.own_id {
+        if is_peer || *node_id == self.local_id {
             return Ok(node_id.clone());
         }
-        let text = format!("node {node_id} is not among the nodes that this one knows");
-        Err(Status::permission_denied(text))
+        let message = format!("node {node_id} is not among the nodes that this one knows");
+        Err(Status::permission_denied(message))
     }
 }
 
@@ -61,7 +61,7 @@ impl Peer for PeerService {
         &self,
         request: Request<FindImageRequest>,
     ) -> Result<Response<FindImageResponse>, Status> {
-        let caller = self.admit(&request)?;
+        let caller = self.authorize(&request)?;
         let digest = self.images.find(&caller, request.into_inner()).await?;
         let (found, manifest_digest) = (digest.is_some(), digest.unwrap_or_default());
         Ok(Response::new(FindImageResponse { found, manifest_digest }))
@@ -71,8 +71,8 @@ impl Peer for PeerService {
         &self,
         request: Request<DiagnoseNodeRequest>,
     ) -> Result<Response<NodeDiagnosis>, Status> {
-        self.admit(&request)?;
-        Ok(Response::new(self.doctor.examine().await))
+        self.authorize(&request)?;
+        Ok(Response::new(self.doctor.diagnose().await))
     }
 
     type FetchBlobStream = Pin<Box<dyn Stream<Item = Result<BlobChunk, Status>> + Send>>;
@@ -81,7 +81,7 @@ impl Peer for PeerService {
         &self,
         request: Request<FetchBlobRequest>,
     ) -> Result<Response<Self::FetchBlobStream>, Status> {
-        let caller = self.admit(&request)?;
+        let caller = self.authorize(&request)?;
         let chunks = self.images.open(&caller, request.into_inner()).await?;
         let stream = chunks.map(|chunk| match chunk {
             Ok(data) => Ok(BlobChunk { data }),
@@ -90,14 +90,14 @@ impl Peer for PeerService {
         Ok(Response::new(Box::pin(stream)))
     }
 
-    async fn find_network(
+    async fn probe_network(
         &self,
-        request: Request<FindNetworkRequest>,
-    ) -> Result<Response<FindNetworkResponse>, Status> {
-        self.admit(&request)?;
-        let FindNetworkRequest { network_id, fresh } = request.into_inner();
-        match self.paths.find(&network_id, fresh).await {
-            Ok(findings) => Ok(Response::new(FindNetworkResponse { findings: Some(findings) })),
+        request: Request<ProbeNetworkRequest>,
+    ) -> Result<Response<ProbeNetworkResponse>, Status> {
+        self.authorize(&request)?;
+        let ProbeNetworkRequest { network_id, refresh } = request.into_inner();
+        match self.paths.get_or_probe(&network_id, refresh).await {
+            Ok(result) => Ok(Response::new(ProbeNetworkResponse { probe_result: Some(result) })),
             Err(error @ NetError::UnknownNetwork(_)) => Err(Status::not_found(error.to_string())),
             Err(error) => Err(Status::internal(error.to_string())),
         }

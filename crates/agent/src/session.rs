@@ -2,8 +2,8 @@
 //!
 //! When a session breaks, everything on the node goes on, and the agent opens a new one with any manager that answers.
 
-mod deliver;
 mod retry;
+mod status_reporter;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::time::{or_default, timestamp};
 use swarm_api::{
-    AssignmentsRequest, DiskRoom, ErrorReason, HeartbeatRequest, SessionMessage, SessionRequest,
+    AssignmentsRequest, DiskPressure, ErrorReason, HeartbeatRequest, SessionMessage, SessionRequest,
 };
 use swarm_ca::Credentials;
 use tokio::sync::watch;
@@ -21,28 +21,28 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use self::deliver::deliver;
-use self::retry::{Attempts, BACKOFF_MAX, BACKOFF_MIN, jitter};
+use self::retry::{MAX_BACKOFF, MIN_BACKOFF, ManagerPicker, jitter};
+use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
 use crate::networks::Networks;
 use crate::networks::drain::acknowledge;
 use crate::session_state::{Connection, SessionState};
 use crate::tasks::controller::Executor;
-use crate::tasks::report::Reports;
+use crate::tasks::report::StatusQueue;
 use crate::usage::{self, UsageFeed};
 
 /// After this time without an answer to a call, the session ends and another manager is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The session ends after so many heartbeats without an answer. Another manager must hear of this node before it has missed
 /// four, or the cluster replaces its tasks while they run.
-const HEARTBEATS_LOST: u32 = 2;
+const MAX_MISSED_HEARTBEATS: u32 = 2;
 /// The first message has everything that is assigned to the node: thousands of tasks, with their secrets and configs.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+const MAX_MESSAGE_SIZE: usize = 64 << 20;
 /// Time between two descriptions of the node in heartbeats. Memory and processors may be added while it runs, and its hostname
 /// may be set late.
 const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between two heartbeats until the managers say another one.
-const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(1);
+const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 
 /// What a session needs of the node, and where it writes what the managers tell.
 pub struct SessionConfig {
@@ -50,10 +50,10 @@ pub struct SessionConfig {
     /// Addresses of the managers, as they become known.
     pub managers: watch::Receiver<Vec<String>>,
     pub executor: Arc<dyn Executor>,
-    pub reports: Reports,
+    pub reports: StatusQueue,
     pub networks: Networks,
     /// What the node's disks have left.
-    pub disk: watch::Receiver<DiskRoom>,
+    pub disk: watch::Receiver<DiskPressure>,
     /// What the node and its tasks use.
     pub usage: UsageFeed,
     pub state: watch::Sender<SessionState>,
@@ -67,24 +67,24 @@ pub struct SessionConfig {
 /// A node that was removed from the cluster ends its tasks, which run elsewhere by now, and goes on trying: its user learns of
 /// the removal from `info`, and ends the membership with `leave`.
 pub async fn run(config: SessionConfig, cancel: CancellationToken) {
-    let mut backoff = BACKOFF_MIN;
-    let mut attempts = Attempts::new(rand::random::<u32>() as usize);
-    let mut known = config.managers.clone();
+    let mut backoff = MIN_BACKOFF;
+    let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
+    let mut manager_addrs = config.managers.clone();
     loop {
-        let managers = known.borrow_and_update().clone();
-        if let Some(addr) = attempts.next(&managers).cloned() {
+        let managers = manager_addrs.borrow_and_update().clone();
+        if let Some(addr) = picker.next(&managers).cloned() {
             tokio::select! {
                 () = cancel.cancelled() => return,
-                ended = one_session(&config, &addr, &mut backoff) => {
-                    let Err(status) = ended;
+                result = run_session(&config, &addr, &mut backoff) => {
+                    let Err(status) = result;
                     config.state.send_modify(|state| state.connection = None);
                     handle_removal(&config, &status);
-                    attempts.note(&addr, &status, Instant::now());
+                    picker.record(&addr, &status, Instant::now());
                     tracing::info!(manager = %addr, reason = %status.message(), "session ended");
                 }
             }
         }
-        let pause = async {
+        let delay = async {
             if managers.is_empty() {
                 std::future::pending().await
             } else {
@@ -93,22 +93,22 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
         };
         tokio::select! {
             () = cancel.cancelled() => return,
-            Ok(()) = known.changed() => backoff = BACKOFF_MIN,
-            () = pause => backoff = (backoff * 2).min(BACKOFF_MAX),
+            Ok(()) = manager_addrs.changed() => backoff = MIN_BACKOFF,
+            () = delay => backoff = (backoff * 2).min(MAX_BACKOFF),
         }
     }
 }
 
-fn handle_removal(config: &SessionConfig, ended: &Status) {
-    if ErrorReason::of(ended) == ErrorReason::NodeRemoved {
-        let reason = ended.message().to_owned();
+fn handle_removal(config: &SessionConfig, status: &Status) {
+    if ErrorReason::from_status(status) == ErrorReason::NodeRemoved {
+        let reason = status.message().to_owned();
         config.state.send_modify(|state| state.removed = Some(reason));
         config.assignments.send_replace(Some(Arc::default()));
     }
 }
 
 /// Runs a session from its registration to its end, which is always an error.
-async fn one_session(
+async fn run_session(
     config: &SessionConfig,
     addr: &str,
     backoff: &mut Duration,
@@ -116,18 +116,18 @@ async fn one_session(
     let channel =
         config.credentials.channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut client =
-        DispatcherClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE);
     let mut description = config.executor.describe().await;
     description.tls = Some(config.credentials.identity().tls_info());
     let request = SessionRequest { description: Some(description) };
     let registered = timeout(CALL_TIMEOUT, client.session(request)).await;
-    let mut messages = registered.map_err(|_| no_answer(CALL_TIMEOUT))??.into_inner();
+    let mut messages = registered.map_err(|_| timeout_error(CALL_TIMEOUT))??.into_inner();
     let first = timeout(CALL_TIMEOUT, next_message(&mut messages)).await;
-    let first = first.map_err(|_| no_answer(CALL_TIMEOUT))??;
+    let first = first.map_err(|_| timeout_error(CALL_TIMEOUT))??;
     let id = first.session_id.clone();
-    let heartbeat = or_default(first.heartbeat_period.as_ref(), HEARTBEAT_DEFAULT);
+    let heartbeat = or_default(first.heartbeat_period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
     tracing::info!(manager = %addr, session = %id, "session opened");
-    *backoff = BACKOFF_MIN;
+    *backoff = MIN_BACKOFF;
     let connection = Connection { channel, session_id: id.clone() };
     config.state.send_replace(SessionState {
         connection: Some(connection.clone()),
@@ -135,15 +135,15 @@ async fn one_session(
         removed: None,
     });
     tokio::select! {
-        ended = acknowledge(connection, config.networks.applied()) => ended,
-        ended = follow_messages(config, messages) => ended,
-        ended = send_heartbeats(config, client.clone(), &id, heartbeat) => ended,
-        ended = follow_assignments(config, client.clone(), &id) => ended,
-        ended = deliver(&config.reports, client.clone(), &id) => ended,
+        result = acknowledge(connection, config.networks.applied()) => result,
+        result = receive_messages(config, messages) => result,
+        result = send_heartbeats(config, client.clone(), &id, heartbeat) => result,
+        result = receive_assignments(config, client.clone(), &id) => result,
+        result = report_statuses(&config.reports, client.clone(), &id) => result,
     }
 }
 
-async fn follow_messages(
+async fn receive_messages(
     config: &SessionConfig,
     mut messages: Streaming<SessionMessage>,
 ) -> Result<Infallible, Status> {
@@ -166,7 +166,7 @@ async fn send_heartbeats(
     let mut keys = config.networks.tunnel_keys();
     let mut disk = config.disk.clone();
     let mut host = config.networks.host_network();
-    let mut usage = config.usage.newest.clone();
+    let mut usage = config.usage.latest.clone();
     let mut described_at = Instant::now();
     loop {
         let mut host_changed = false;
@@ -183,7 +183,7 @@ async fn send_heartbeats(
             described_at = Instant::now();
             host.mark_unchanged();
         }
-        let measured = match usage.has_changed() {
+        let sample = match usage.has_changed() {
             Ok(true) => usage.borrow_and_update().clone(),
             _ => None,
         };
@@ -194,24 +194,24 @@ async fn send_heartbeats(
             tls: Some(config.credentials.identity().tls_info()),
             tunnel_keys: keys.borrow_and_update().clone(),
             disk: Some(disk.borrow_and_update().clone()),
-            usage: measured.as_ref().map(|measured| measured.node),
-            tasks: measured.map(|measured| measured.tasks.clone()).unwrap_or_default(),
+            usage: sample.as_ref().map(|sample| sample.node),
+            tasks: sample.map(|sample| sample.tasks.clone()).unwrap_or_default(),
         };
         // The lease counts from here. The managers count from when they get the heartbeat, so theirs ends later.
-        let sent = Instant::now();
-        let limit = CALL_TIMEOUT.min(period * HEARTBEATS_LOST);
-        let answer = timeout(limit, client.heartbeat(request)).await;
-        let answer = answer.map_err(|_| no_answer(limit))??.into_inner();
-        if let Some(lease) = &answer.lease {
-            config.lease.send_replace(Some(sent + swarm_api::time::to_std(lease)));
+        let sent_at = Instant::now();
+        let limit = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
+        let response = timeout(limit, client.heartbeat(request)).await;
+        let response = response.map_err(|_| timeout_error(limit))??.into_inner();
+        if let Some(lease) = &response.lease {
+            config.lease.send_replace(Some(sent_at + swarm_api::time::to_std(lease)));
         }
-        period = or_default(answer.period.as_ref(), HEARTBEAT_DEFAULT);
-        let pace = or_default(answer.usage_period.as_ref(), usage::PERIOD);
-        config.usage.period.send_replace(pace);
+        period = or_default(response.period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
+        let usage_period = or_default(response.usage_period.as_ref(), usage::DEFAULT_PERIOD);
+        config.usage.period.send_replace(usage_period);
     }
 }
 
-async fn follow_assignments(
+async fn receive_assignments(
     config: &SessionConfig,
     mut client: DispatcherClient<Channel>,
     session_id: &str,
@@ -221,7 +221,7 @@ async fn follow_assignments(
         let mut stream = client.assignments(request).await?.into_inner();
         let mut set = Assignments { session: session_id.to_owned(), ..Assignments::default() };
         loop {
-            let message = next_message(&mut stream).await?.unpacked();
+            let message = next_message(&mut stream).await?.unpack();
             let message = message.map_err(|e| Status::internal(format!("assignments: {e}")))?;
             if let Err(error) = set.apply(message) {
                 tracing::warn!(
@@ -239,6 +239,6 @@ async fn next_message<T>(stream: &mut Streaming<T>) -> Result<T, Status> {
     stream.message().await?.ok_or_else(|| Status::unavailable("the manager ended the stream"))
 }
 
-fn no_answer(limit: Duration) -> Status {
+fn timeout_error(limit: Duration) -> Status {
     Status::deadline_exceeded(format!("no answer within {limit:?}"))
 }

@@ -25,8 +25,8 @@ pub struct Connection {
 
 impl SessionState {
     /// The client of whom this is true, by the managers' last word.
-    pub fn client(&self, is_meant: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
-        self.message.as_ref()?.api_clients.iter().find(|client| is_meant(client))
+    pub fn client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
+        self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
     /// Returns whether the node is a manager according to the last session message. A certificate does not show a demotion.
@@ -43,11 +43,11 @@ impl SessionState {
 /// Waits until there is another session than `known`, or none any more. Never returns once the agent has ended.
 pub async fn next_connection(
     state: &mut watch::Receiver<SessionState>,
-    known: Option<&Connection>,
+    current: Option<&Connection>,
 ) -> Option<Connection> {
-    let known = known.map(|connection| connection.session_id.as_str());
+    let current = current.map(|connection| connection.session_id.as_str());
     // The guard on the state is gone before anything else is waited for.
-    let next = state.wait_for(|state| state.session_id() != known).await;
+    let next = state.wait_for(|state| state.session_id() != current).await;
     let Ok(connection) = next.map(|state| state.connection.clone()) else {
         return std::future::pending().await;
     };

@@ -3,8 +3,8 @@
 pub mod container;
 pub mod controller;
 pub(crate) mod lease;
-pub mod ledger;
 pub mod report;
 pub mod step;
+pub mod store;
 pub mod task;
 pub mod worker;

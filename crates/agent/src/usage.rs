@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 pub use self::host::HostUsage;
 
 /// Time between two measurements until the managers say another one.
-pub const PERIOD: Duration = Duration::from_secs(5);
+pub const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
 
 /// What was used between two moments.
 #[derive(Debug, Default, PartialEq)]
-pub struct Measured {
+pub struct UsageReport {
     /// Without its time: that of the managers counts.
     pub node: UsageSample,
     /// All tasks that ran at both moments.
@@ -31,7 +31,7 @@ pub struct Measured {
 /// What is measured, for the session.
 pub struct UsageFeed {
     /// None until there were two moments.
-    pub newest: watch::Receiver<Option<Arc<Measured>>>,
+    pub latest: watch::Receiver<Option<Arc<UsageReport>>>,
     /// Time between two measurements, which the managers decide.
     pub period: watch::Sender<Duration>,
 }
@@ -39,28 +39,28 @@ pub struct UsageFeed {
 /// Measures the node again and again.
 pub struct Meter {
     engine: Engine,
-    folder: PathBuf,
+    dir: PathBuf,
     period: watch::Receiver<Duration>,
-    newest: watch::Sender<Option<Arc<Measured>>>,
+    latest: watch::Sender<Option<Arc<UsageReport>>>,
 }
 
 impl Meter {
     /// Measures what the containers of `engine` use, and the disk that `folder` is on.
-    pub fn new(engine: Engine, folder: PathBuf) -> (Self, UsageFeed) {
-        let (measured, newest) = watch::channel(None);
-        let (pace, period) = watch::channel(PERIOD);
-        (Self { engine, folder, period, newest: measured }, UsageFeed { newest, period: pace })
+    pub fn new(engine: Engine, dir: PathBuf) -> (Self, UsageFeed) {
+        let (sender, latest) = watch::channel(None);
+        let (period_sender, period) = watch::channel(DEFAULT_PERIOD);
+        (Self { engine, dir, period, latest: sender }, UsageFeed { latest, period: period_sender })
     }
 
     /// Runs until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
-        let mut before: Option<Reading> = None;
+        let mut previous: Option<Reading> = None;
         loop {
-            let now = self.read().await;
-            if let Some(before) = &before {
-                self.newest.send_replace(Some(Arc::new(now.since(before))));
+            let current = self.read().await;
+            if let Some(previous) = &previous {
+                self.latest.send_replace(Some(Arc::new(current.since(previous))));
             }
-            before = Some(now);
+            previous = Some(current);
             let period = *self.period.borrow_and_update();
             if cancel.run_until_cancelled(sleep(period)).await.is_none() {
                 return;
@@ -79,8 +79,8 @@ impl Meter {
         let tasks = running.iter().zip(samples);
         let tasks = tasks.filter_map(|(container, sample)| Some((task(container)?, sample)));
         let tasks = tasks.collect();
-        let folder = self.folder.clone();
-        let host = tokio::task::spawn_blocking(move || HostUsage::read(&folder)).await;
+        let dir = self.dir.clone();
+        let host = tokio::task::spawn_blocking(move || HostUsage::read(&dir)).await;
         Reading { at: Instant::now(), host: host.unwrap_or_default(), tasks }
     }
 }
@@ -94,28 +94,28 @@ struct Reading {
 
 impl Reading {
     /// What was used since an earlier reading. A task that has begun since then is left out: nobody knows its mean yet.
-    fn since(&self, before: &Self) -> Measured {
-        let passed = self.at.duration_since(before.at);
-        let task = |(id, now): (&String, &Sample)| {
-            let then = before.tasks.get(id)?;
+    fn since(&self, previous: &Self) -> UsageReport {
+        let elapsed = self.at.duration_since(previous.at);
+        let task = |(id, current): (&String, &Sample)| {
+            let prev = previous.tasks.get(id)?;
             Some(TaskUsage {
                 task_id: id.clone(),
-                nano_cpus: rate(nanos(now.cpu), nanos(then.cpu), passed),
-                memory_bytes: now.memory,
-                received_rate: rate(now.received, then.received, passed),
-                sent_rate: rate(now.sent, then.sent, passed),
+                nano_cpus: rate(nanos(current.cpu), nanos(prev.cpu), elapsed),
+                memory_bytes: current.memory,
+                rx_rate: rate(current.received, prev.received, elapsed),
+                tx_rate: rate(current.sent, prev.sent, elapsed),
             })
         };
-        let (now, then) = (&self.host, &before.host);
-        Measured {
+        let (current, prev) = (&self.host, &previous.host);
+        UsageReport {
             node: UsageSample {
-                at: None,
-                nano_cpus: rate(nanos(now.cpu), nanos(then.cpu), passed),
-                memory_bytes: now.memory,
-                received_rate: rate(now.received, then.received, passed),
-                sent_rate: rate(now.sent, then.sent, passed),
-                disk_bytes: now.disk,
-                disk_total: now.disk_total,
+                timestamp: None,
+                nano_cpus: rate(nanos(current.cpu), nanos(prev.cpu), elapsed),
+                memory_bytes: current.memory,
+                rx_rate: rate(current.received, prev.received, elapsed),
+                tx_rate: rate(current.sent, prev.sent, elapsed),
+                disk_bytes: current.disk,
+                disk_total: current.disk_total,
             },
             tasks: self.tasks.iter().filter_map(task).collect(),
         }
@@ -127,9 +127,9 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// How much a counter has grown per second. One that was reset has not grown.
-fn rate(now: u64, before: u64, passed: Duration) -> u64 {
-    let grown = u128::from(now.saturating_sub(before)) * 1_000_000_000;
-    let rate = grown.checked_div(passed.as_nanos()).unwrap_or(0);
+fn rate(current: u64, previous: u64, elapsed: Duration) -> u64 {
+    let delta = u128::from(current.saturating_sub(previous)) * 1_000_000_000;
+    let rate = delta.checked_div(elapsed.as_nanos()).unwrap_or(0);
     u64::try_from(rate).unwrap_or(u64::MAX)
 }
 
@@ -146,24 +146,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_the_mean_since_the_last_look() {
+    fn reports_average_since_previous_reading() {
         let start = Instant::now();
-        let before = reading(start, 1000, &["a", "ended"]);
-        let now = reading(start + Duration::from_secs(2), 4000, &["a", "new"]);
-        let told = now.since(&before);
+        let previous = reading(start, 1000, &["a", "ended"]);
+        let current = reading(start + Duration::from_secs(2), 4000, &["a", "new"]);
+        let report = current.since(&previous);
         let task = TaskUsage {
             task_id: "a".into(),
             nano_cpus: 1_500_000_000,
             memory_bytes: 7,
-            received_rate: 15_000,
-            sent_rate: 0,
+            rx_rate: 15_000,
+            tx_rate: 0,
         };
-        assert_eq!(told.tasks, [task]);
-        assert_eq!((told.node.nano_cpus, told.node.disk_bytes), (3_000_000_000, 3));
+        assert_eq!(report.tasks, [task]);
+        assert_eq!((report.node.nano_cpus, report.node.disk_bytes), (3_000_000_000, 3));
     }
 
     #[test]
-    fn a_counter_that_was_reset_or_read_twice_at_once_has_no_rate() {
+    fn rate_is_zero_after_reset_or_empty_interval() {
         assert_eq!(rate(5, 10, Duration::from_secs(1)), 0);
         assert_eq!(rate(10, 5, Duration::ZERO), 0);
     }

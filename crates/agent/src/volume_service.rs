@@ -41,7 +41,7 @@ impl Volumes for VolumeService {
         request: Request<ListVolumesRequest>,
     ) -> Result<Response<ListVolumesResponse>, Status> {
         let list = self.engine.volumes().list().await.map_err(status)?;
-        let mut volumes: Vec<Volume> = list.into_iter().map(of).collect();
+        let mut volumes: Vec<Volume> = list.into_iter().map(to_proto).collect();
         if !self.is_admin(request.extensions().get()) {
             for volume in &mut volumes {
                 volume_credentials::redact_options(&mut volume.options);
@@ -56,13 +56,14 @@ impl Volumes for VolumeService {
     ) -> Result<Response<CreateVolumeResponse>, Status> {
         audit::set_object(&request, |request| format!("volume {}", request.name));
         let request = request.into_inner();
-        name::local(&request.name).map_err(|e| Status::invalid_argument(e.to_string()))?;
-        let made = self
+        name::validate_volume(&request.name)
+            .map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let created = self
             .engine
             .volumes()
             .create(&request.name, "local", request.labels, request.options)
             .await;
-        Ok(Response::new(CreateVolumeResponse { volume: Some(of(made.map_err(status)?)) }))
+        Ok(Response::new(CreateVolumeResponse { volume: Some(to_proto(created.map_err(status)?)) }))
     }
 
     async fn remove_volume(
@@ -79,7 +80,7 @@ impl Volumes for VolumeService {
     }
 }
 
-fn of(volume: volume::Volume) -> Volume {
+fn to_proto(volume: volume::Volume) -> Volume {
     Volume {
         name: volume.name,
         driver: "local".into(),
@@ -92,13 +93,13 @@ fn of(volume: volume::Volume) -> Volume {
 }
 
 fn status(error: EngineError) -> Status {
-    let text = swarm_api::text::error_message(&error);
+    let message = swarm_api::sanitize::error_message(&error);
     match error {
-        EngineError::VolumeNotFound(_) => Status::not_found(format!("{text} on this node")),
-        EngineError::VolumeInUse { .. } => Status::failed_precondition(text),
+        EngineError::VolumeNotFound(_) => Status::not_found(format!("{message} on this node")),
+        EngineError::VolumeInUse { .. } => Status::failed_precondition(message),
         EngineError::InvalidVolume { .. } | EngineError::VolumeMount { .. } => {
-            Status::invalid_argument(text)
+            Status::invalid_argument(message)
         }
-        _ => Status::internal(text),
+        _ => Status::internal(message),
     }
 }

@@ -51,18 +51,18 @@ pub enum ConstraintError {
         value: String,
     },
     /// No node has an attribute of this name.
-    #[error("invalid constraint \"{text}\": nodes have no {key}; did you mean {meant}?")]
-    Unknown {
+    #[error("invalid constraint \"{text}\": nodes have no {key}; did you mean {suggestion}?")]
+    UnknownKey {
         /// The constraint.
         text: String,
         /// Its key.
         key: String,
         /// The key that was probably meant.
-        meant: String,
+        suggestion: String,
     },
     /// No node can have this value.
     #[error("invalid constraint \"{text}\": {key} is {allowed}")]
-    Never {
+    Unsatisfiable {
         /// The constraint.
         text: String,
         /// Its key.
@@ -117,30 +117,31 @@ impl Constraint {
     pub fn parse_satisfiable(text: &str) -> Result<Self, ConstraintError> {
         let constraint = Self::parse(text)?;
         let (text, key) = (text.to_owned(), constraint.key.clone());
-        if !is_key(&key) {
-            return Err(ConstraintError::Unknown { text, meant: meant(&key), key });
+        if !is_valid_key(&key) {
+            return Err(ConstraintError::UnknownKey { text, suggestion: suggest_key(&key), key });
         }
         let value = constraint.value.as_str();
-        let is = |known: &str| key.eq_ignore_ascii_case(known);
-        let allowed = if is("node.role") {
-            let known = ["manager", "worker"].iter().any(|role| role.eq_ignore_ascii_case(value));
-            (!known).then_some("manager or worker")
-        } else if is("node.ip") {
-            let known = value.parse::<IpAddr>().is_ok() || value.parse::<IpNet>().is_ok();
-            (!known).then_some("an address or a subnet")
+        let key_is = |name: &str| key.eq_ignore_ascii_case(name);
+        let allowed = if key_is("node.role") {
+            let is_valid =
+                ["manager", "worker"].iter().any(|role| role.eq_ignore_ascii_case(value));
+            (!is_valid).then_some("manager or worker")
+        } else if key_is("node.ip") {
+            let is_valid = value.parse::<IpAddr>().is_ok() || value.parse::<IpNet>().is_ok();
+            (!is_valid).then_some("an address or a subnet")
         } else {
             None
         };
         match allowed {
-            Some(allowed) => Err(ConstraintError::Never { text, key, allowed }),
+            Some(allowed) => Err(ConstraintError::Unsatisfiable { text, key, allowed }),
             None => Ok(constraint),
         }
     }
 
     /// Whether `values` satisfy it: `==` needs one that is equal, `!=` needs that none is.
     pub fn matches_any(&self, values: &[&str]) -> bool {
-        let found = values.iter().any(|v| v.eq_ignore_ascii_case(&self.value));
-        found == (self.operator == Operator::Equal)
+        let has_match = values.iter().any(|v| v.eq_ignore_ascii_case(&self.value));
+        has_match == (self.operator == Operator::Equal)
     }
 
     /// Whether `node` satisfies it. An unknown key never matches.
@@ -148,25 +149,25 @@ impl Constraint {
         let description = node.description.as_ref();
         let platform = description.and_then(|d| d.platform.as_ref());
         // This runs for thousands of nodes in a row, so nothing is copied.
-        let is = |name: &str| self.key.eq_ignore_ascii_case(name);
-        if is("node.id") {
+        let key_is = |name: &str| self.key.eq_ignore_ascii_case(name);
+        if key_is("node.id") {
             self.matches_any(&[&node.id])
-        } else if is("node.hostname") {
+        } else if key_is("node.hostname") {
             // A node with another node's hostname must not get the tasks that are pinned to that name.
-            let counts = !node.is_hostname_taken() || self.operator == Operator::NotEqual;
-            counts && self.matches_any(&[description.map_or("", |d| &d.hostname)])
-        } else if is("node.ip") {
+            let is_eligible = !node.has_hostname_conflict() || self.operator == Operator::NotEqual;
+            is_eligible && self.matches_any(&[description.map_or("", |d| &d.hostname)])
+        } else if key_is("node.ip") {
             self.matches_ip(node.status.as_ref().map_or("", |s| &s.addr))
-        } else if is("node.role") {
+        } else if key_is("node.role") {
             self.matches_any(&[match node.role() {
                 NodeRole::Manager => "manager",
                 NodeRole::Worker => "worker",
             }])
-        } else if is("node.platform.os") {
+        } else if key_is("node.platform.os") {
             self.matches_any(&[platform.map_or("", |p| &p.os)])
-        } else if is("node.platform.arch") {
-            let (own, want) = (platform.map_or("", |p| &p.architecture), &self.value);
-            let equal = architecture(own).eq_ignore_ascii_case(architecture(want));
+        } else if key_is("node.platform.arch") {
+            let (actual, expected) = (platform.map_or("", |p| &p.architecture), &self.value);
+            let equal = normalize_arch(actual).eq_ignore_ascii_case(normalize_arch(expected));
             equal == (self.operator == Operator::Equal)
         } else {
             self.matches_label(node)
@@ -196,15 +197,15 @@ impl Constraint {
 
     /// Compares addresses: the value is an address or a subnet, and anything else never matches.
     fn matches_ip(&self, addr: &str) -> bool {
-        let bare = addr
+        let ip = addr
             .parse::<IpAddr>()
             .ok()
             .or_else(|| addr.parse::<std::net::SocketAddr>().ok().map(|socket| socket.ip()));
-        let Some(own) = bare else { return false };
-        let inside = if let Ok(want) = self.value.parse::<IpAddr>() {
-            want == own
+        let Some(actual) = ip else { return false };
+        let inside = if let Ok(expected) = self.value.parse::<IpAddr>() {
+            expected == actual
         } else if let Ok(net) = self.value.parse::<IpNet>() {
-            net.contains(&own)
+            net.contains(&actual)
         } else {
             return false;
         };
@@ -213,16 +214,17 @@ impl Constraint {
 }
 
 /// Whether nodes have an attribute of this name.
-fn is_key(key: &str) -> bool {
-    let labelled = |prefix: &&str| {
+fn is_valid_key(key: &str) -> bool {
+    let is_label = |prefix: &&str| {
         key.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
             && key.len() > prefix.len()
     };
-    KEYS.iter().any(|known| known.eq_ignore_ascii_case(key)) || LABEL_PREFIXES.iter().any(labelled)
+    KEYS.iter().any(|candidate| candidate.eq_ignore_ascii_case(key))
+        || LABEL_PREFIXES.iter().any(is_label)
 }
 
 /// Guesses which key was meant by an unknown one: the same without its prefix, or else a label.
-fn meant(key: &str) -> String {
+fn suggest_key(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
     let bare = ["node.", "engine."].iter().find_map(|p| lower.strip_prefix(p)).unwrap_or(&lower);
     let short = bare.rsplit('.').next().unwrap_or(bare);
@@ -232,8 +234,10 @@ fn meant(key: &str) -> String {
         "address" | "addr" => "ip",
         other => other,
     };
-    if let Some(known) = KEYS.iter().find(|known| known.rsplit('.').next() == Some(short)) {
-        return (*known).to_owned();
+    if let Some(candidate) =
+        KEYS.iter().find(|candidate| candidate.rsplit('.').next() == Some(short))
+    {
+        return (*candidate).to_owned();
     }
     // Labels keep their case.
     let label = key.get(key.len() - bare.len()..).unwrap_or(key);
@@ -242,13 +246,13 @@ fn meant(key: &str) -> String {
 }
 
 /// Whether tasks can be spread over what `text` names: a label of nodes or of their engines.
-pub fn is_spread(text: &str) -> bool {
+pub fn is_spread_descriptor(text: &str) -> bool {
     let label = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.is_empty());
     label("node.labels.") || label("engine.labels.")
 }
 
 /// Go's name of an architecture, which the kernel may call by another name.
-pub fn architecture(name: &str) -> &str {
+pub fn normalize_arch(name: &str) -> &str {
     match name {
         "x86_64" | "x86-64" => "amd64",
         "aarch64" => "arm64",
@@ -284,30 +288,30 @@ mod tests {
         }
     }
 
-    fn holds(text: &str) -> bool {
+    fn satisfies(text: &str) -> bool {
         Constraint::parse(text).unwrap().matches(&node())
     }
 
     #[test]
-    fn a_node_is_not_found_by_a_hostname_that_another_had_before_it() {
+    fn conflicting_hostname_does_not_match() {
         let mut clone = node();
-        clone.status.as_mut().unwrap().hostname_taken = true;
-        let holds = |text: &str| Constraint::parse(text).unwrap().matches(&clone);
-        assert!(!holds("node.hostname==edge1") && !holds("node.hostname!=edge1"));
-        assert!(holds("node.hostname!=edge2") && holds("node.id==n-1"));
+        clone.status.as_mut().unwrap().hostname_conflict = true;
+        let satisfies = |text: &str| Constraint::parse(text).unwrap().matches(&clone);
+        assert!(!satisfies("node.hostname==edge1") && !satisfies("node.hostname!=edge1"));
+        assert!(satisfies("node.hostname!=edge2") && satisfies("node.id==n-1"));
     }
 
     #[test]
-    fn both_operators_are_understood_and_spaces_trimmed() {
+    fn parses_operator_and_trims_whitespace() {
         let constraint = Constraint::parse(" zone != east ").unwrap();
         assert_eq!((constraint.key.as_str(), constraint.value.as_str()), ("zone", "east"));
         assert_eq!(constraint.operator, Operator::NotEqual);
     }
 
     #[test]
-    fn what_is_no_constraint_is_refused_by_the_part_that_is_wrong() {
+    fn parse_error_identifies_invalid_part() {
         let operator = "constraint expected one operator from ==, !=";
-        for (text, why) in [
+        for (text, reason) in [
             ("", operator),
             ("diskssd", operator),
             ("zone ~ a", operator),
@@ -320,14 +324,14 @@ mod tests {
             ("zone==", "value '' is invalid"),
             ("zone==a,b", "value 'a,b' is invalid"),
         ] {
-            let refused = Constraint::parse(text).unwrap_err().to_string();
-            assert_eq!(refused, format!("invalid constraint \"{text}\": {why}"));
+            let message = Constraint::parse(text).unwrap_err().to_string();
+            assert_eq!(message, format!("invalid constraint \"{text}\": {reason}"));
         }
     }
 
     /// Keys but for labels, and all values, are compared without regard to case.
     #[test]
-    fn every_key_compares_what_it_names() {
+    fn each_key_matches_its_attribute() {
         for (text, expected) in [
             ("node.id==N-1", true),
             ("NODE.ID==n-2", false),
@@ -343,31 +347,31 @@ mod tests {
             ("node.labels.zone==east", false),
             ("engine.labels.disk!=ssd", false),
         ] {
-            assert_eq!(holds(text), expected, "{text}");
+            assert_eq!(satisfies(text), expected, "{text}");
         }
     }
 
     #[test]
-    fn values_compare_literally_and_without_case() {
-        assert!(holds("node.hostname==edge1") && !holds("node.hostname!=edge1"));
-        assert!(!holds("node.hostname==edge*"));
+    fn values_match_literally_ignoring_case() {
+        assert!(satisfies("node.hostname==edge1") && !satisfies("node.hostname!=edge1"));
+        assert!(!satisfies("node.hostname==edge*"));
     }
 
     #[test]
-    fn a_missing_label_fails_equality_and_passes_inequality() {
-        assert!(!holds("node.labels.disk==ssd") && holds("node.labels.disk!=ssd"));
-        assert!(holds("engine.labels.disk==ssd"));
+    fn missing_label_matches_only_inequality() {
+        assert!(!satisfies("node.labels.disk==ssd") && satisfies("node.labels.disk!=ssd"));
+        assert!(satisfies("engine.labels.disk==ssd"));
     }
 
     #[test]
-    fn an_address_is_compared_with_addresses_and_subnets() {
-        assert!(holds("node.ip==186.17.9.41") && holds("node.ip==186.17.0.0/16"));
-        assert!(!holds("node.ip==186.17.9.41/34") && !holds("node.ip!=266.17.9.41"));
+    fn node_ip_matches_addresses_and_subnets() {
+        assert!(satisfies("node.ip==186.17.9.41") && satisfies("node.ip==186.17.0.0/16"));
+        assert!(!satisfies("node.ip==186.17.9.41/34") && !satisfies("node.ip!=266.17.9.41"));
     }
 
     #[test]
-    fn what_no_node_could_ever_satisfy_is_refused_with_what_was_meant() {
-        for (text, why) in [
+    fn rejects_unsatisfiable_constraint_with_suggestion() {
+        for (text, reason) in [
             ("rack==large", "nodes have no rack; did you mean node.labels.rack?"),
             ("node.Rack!=large", "nodes have no node.Rack; did you mean node.labels.Rack?"),
             ("node.label.rack==a", "nodes have no node.label.rack; did you mean node.labels.rack?"),
@@ -378,8 +382,8 @@ mod tests {
             ("node.role==boss", "node.role is manager or worker"),
             ("node.ip!=w1", "node.ip is an address or a subnet"),
         ] {
-            let refused = Constraint::parse_satisfiable(text).unwrap_err().to_string();
-            assert_eq!(refused, format!("invalid constraint \"{text}\": {why}"));
+            let message = Constraint::parse_satisfiable(text).unwrap_err().to_string();
+            assert_eq!(message, format!("invalid constraint \"{text}\": {reason}"));
         }
         for text in ["NODE.Role==Manager", "node.labels.a==b", "engine.labels.a!=b", "node.id==x"] {
             assert!(Constraint::parse_satisfiable(text).is_ok(), "{text}");
@@ -387,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_never_matches() {
-        assert!(!holds("node.colour==red") && !holds("node.colour!=red"));
+    fn unknown_key_never_matches() {
+        assert!(!satisfies("node.colour==red") && !satisfies("node.colour!=red"));
     }
 }

@@ -17,11 +17,11 @@ const PORTS: RangeInclusive<u16> = 1024..=49151;
 pub struct PortOutOfRange(u32);
 
 /// The port for the one that a user chose; 0 stands for the default.
-pub fn port(chosen: u32) -> Result<u16, PortOutOfRange> {
-    match u16::try_from(chosen) {
+pub fn port(configured: u32) -> Result<u16, PortOutOfRange> {
+    match u16::try_from(configured) {
         Ok(0) => Ok(DEFAULT_PORT),
         Ok(port) if PORTS.contains(&port) => Ok(port),
-        _ => Err(PortOutOfRange(chosen)),
+        _ => Err(PortOutOfRange(configured)),
     }
 }
 
@@ -30,12 +30,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_out_of_range_is_refused_with_the_range() {
+    fn rejects_out_of_range_port() {
         assert_eq!([port(0), port(1024), port(49151)], [Ok(4789), Ok(1024), Ok(49151)]);
-        for wrong in [1, 1023, 49152, 65536 + 4789] {
-            let want =
-                format!("data path port {wrong} is out of range: want one from 1024 to 49151");
-            assert_eq!(port(wrong).unwrap_err().to_string(), want);
+        for invalid in [1, 1023, 49152, 65536 + 4789] {
+            let expected =
+                format!("data path port {invalid} is out of range: want one from 1024 to 49151");
+            assert_eq!(port(invalid).unwrap_err().to_string(), expected);
         }
     }
 }

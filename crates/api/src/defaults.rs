@@ -29,7 +29,7 @@ pub const FILE_MODE: u32 = 0o444;
 /// Entries of their log after which managers make a snapshot.
 pub const SNAPSHOT_INTERVAL: u64 = 10_000;
 /// Entries that stay in the managers' log behind a snapshot.
-pub const LOG_ENTRIES_KEPT: u64 = 500;
+pub const LOG_ENTRIES_FOR_SLOW_FOLLOWERS: u64 = 500;
 
 /// Addresses that subnets of networks are cut from.
 pub const ADDRESS_POOL: &str = "10.0.0.0/8";
@@ -61,10 +61,10 @@ impl ServiceSpec {
     /// Removes settings that equal the defaults, so that [`Self::fill_defaults`] gives the same spec again. The endpoint
     /// mode stays, because clients of Docker expect it.
     pub fn omit_defaults(&mut self) {
-        let mut plain = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
-        plain.fill_defaults();
-        self.update.take_if(|update| plain.update.as_ref() == Some(update));
-        self.rollback.take_if(|rollback| plain.rollback.as_ref() == Some(rollback));
+        let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
+        defaults.fill_defaults();
+        self.update.take_if(|update| defaults.update.as_ref() == Some(update));
+        self.rollback.take_if(|rollback| defaults.rollback.as_ref() == Some(rollback));
         let is_job = self.is_job();
         self.task.iter_mut().for_each(|task| task.omit_defaults(is_job));
     }
@@ -74,12 +74,12 @@ impl TaskSpec {
     /// Removes settings that equal the defaults; those of jobs are others.
     pub fn omit_defaults(&mut self, is_job: bool) {
         let container = Some(ContainerSpec::default());
-        let mut plain = TaskSpec { container, ..TaskSpec::default() };
-        fill_task(&mut plain, is_job);
-        self.restart.take_if(|restart| plain.restart.as_ref() == Some(restart));
-        if let (Some(container), Some(plain)) = (&mut self.container, plain.container) {
+        let mut defaults = TaskSpec { container, ..TaskSpec::default() };
+        fill_task(&mut defaults, is_job);
+        self.restart.take_if(|restart| defaults.restart.as_ref() == Some(restart));
+        if let (Some(container), Some(defaults)) = (&mut self.container, defaults.container) {
             let grace = &mut container.stop_grace_period;
-            grace.take_if(|grace| plain.stop_grace_period.as_ref() == Some(grace));
+            grace.take_if(|grace| defaults.stop_grace_period.as_ref() == Some(grace));
         }
     }
 }
@@ -125,7 +125,7 @@ mod tests {
     use crate::generated::{ConfigReference, ReplicatedJobMode, RestartPolicy, SecretReference};
 
     #[test]
-    fn a_secret_and_a_config_become_files_of_their_names() {
+    fn file_targets_default_to_object_names() {
         let secret = SecretReference { secret_name: "key".into(), ..SecretReference::default() };
         let config = ConfigReference { config_name: "conf".into(), ..ConfigReference::default() };
         let (secrets, configs) = (vec![secret], vec![config]);
@@ -137,13 +137,13 @@ mod tests {
         let secret = container.secrets[0].file.as_ref().unwrap();
         assert_eq!((secret.name.as_str(), secret.uid.as_str(), secret.mode), ("key", "0", 0o444));
         assert_eq!(container.configs[0].file.as_ref().unwrap().name, "/conf");
-        let again = spec.clone();
+        let filled = spec.clone();
         spec.fill_defaults();
-        assert_eq!(spec, again, "what is filled in stays");
+        assert_eq!(spec, filled, "what is filled in stays");
     }
 
     #[test]
-    fn defaults_that_are_left_out_are_filled_in_again() {
+    fn fill_defaults_restores_omitted_defaults() {
         let restart = Some(RestartPolicy { max_attempts: 3, ..RestartPolicy::default() });
         let container = Some(ContainerSpec::default());
         let task = Some(TaskSpec { restart, container, ..TaskSpec::default() });
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_not_updated_and_its_tasks_end_with_success() {
+    fn job_defaults_restart_on_failure_without_update_config() {
         let mode = ReplicatedJobMode { total_completions: 3, ..ReplicatedJobMode::default() };
         let mode = Some(Mode::ReplicatedJob(mode));
         let task = Some(TaskSpec::default());

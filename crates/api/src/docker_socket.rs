@@ -11,7 +11,7 @@ pub const PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 pub const LABEL: &str = "com.docker.swarm.docker-socket";
 
 /// Words that users write for each kind of access.
-const WORDS: &[(&str, DockerSocket)] = &[
+const ACCESS_NAMES: &[(&str, DockerSocket)] = &[
     ("full", DockerSocket::Full),
     ("read-only", DockerSocket::ReadOnly),
     ("off", DockerSocket::Off),
@@ -25,21 +25,21 @@ pub struct UnknownAccess(String);
 
 /// Reads `full`, `read-only`, `off`, or `default` for what the cluster's settings say.
 pub fn parse(text: &str) -> Result<DockerSocket, UnknownAccess> {
-    let found = WORDS.iter().find(|(word, _)| *word == text);
-    found.map(|(_, access)| *access).ok_or_else(|| UnknownAccess(text.to_owned()))
+    let entry = ACCESS_NAMES.iter().find(|(name, _)| *name == text);
+    entry.map(|(_, access)| *access).ok_or_else(|| UnknownAccess(text.to_owned()))
 }
 
 /// The word for it.
-pub fn word(access: DockerSocket) -> &'static str {
-    WORDS.iter().find(|(_, known)| *known == access).map_or("", |(word, _)| word)
+pub fn as_str(access: DockerSocket) -> &'static str {
+    ACCESS_NAMES.iter().find(|(_, level)| *level == access).map_or("", |(name, _)| name)
 }
 
 /// The access that a container gets if the cluster's default is `default`.
-pub fn decide(asked: DockerSocket, default: DockerSocket) -> DockerSocket {
-    match (asked, default) {
+pub fn resolve(requested: DockerSocket, default: DockerSocket) -> DockerSocket {
+    match (requested, default) {
         (DockerSocket::Default, DockerSocket::Default) => DockerSocket::Full,
         (DockerSocket::Default, default) => default,
-        (asked, _) => asked,
+        (requested, _) => requested,
     }
 }
 
@@ -53,18 +53,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_s_word_counts_before_the_cluster_s() {
+    fn service_setting_overrides_cluster_default() {
         use DockerSocket::{Default, Full, Off, ReadOnly};
-        assert_eq!(decide(Default, Default), Full);
-        assert_eq!(decide(Default, Off), Off);
-        assert_eq!(decide(ReadOnly, Off), ReadOnly);
+        assert_eq!(resolve(Default, Default), Full);
+        assert_eq!(resolve(Default, Off), Off);
+        assert_eq!(resolve(ReadOnly, Off), ReadOnly);
     }
 
     #[test]
-    fn every_word_is_read_as_it_is_written() {
-        for (text, access) in WORDS {
+    fn access_names_round_trip() {
+        for (text, access) in ACCESS_NAMES {
             assert_eq!(parse(text).unwrap(), *access);
-            assert_eq!(word(*access), *text);
+            assert_eq!(as_str(*access), *text);
         }
         assert!(parse("ro").is_err());
     }

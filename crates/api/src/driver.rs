@@ -32,7 +32,7 @@ impl Driver {
     }
 
     /// The driver that a spec names. The managers refuse specs with unknown drivers.
-    pub fn of(spec: Option<&NetworkSpec>) -> Self {
+    pub fn from_spec(spec: Option<&NetworkSpec>) -> Self {
         spec.and_then(|spec| Self::parse(&spec.driver)).unwrap_or(Self::Overlay)
     }
 }

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn go_syntax_is_understood() {
+    fn parses_go_syntax() {
         assert_eq!(parse_nanos("1h0m0.5s"), Ok(3_600_500_000_000));
         assert_eq!(parse_nanos("250ms"), Ok(250_000_000));
         assert_eq!(parse_nanos("-1.5s"), Ok(-1_500_000_000));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_without_unit_or_an_unknown_unit_is_refused() {
+    fn rejects_missing_or_unknown_unit() {
         for text in ["", "10", "1w", "s", "1..2s", "-", "1 s"] {
             assert!(parse_nanos(text).is_err(), "{text}");
         }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_print_as_go_prints_them() {
+    fn formats_like_go() {
         for text in ["0s", "1m30s", "250ms", "1h0m0.5s", "5s", "15ns", "2h0m0s"] {
             assert_eq!(format(parse(text).unwrap()), text);
         }

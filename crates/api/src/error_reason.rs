@@ -23,7 +23,7 @@ impl ErrorReason {
     }
 
     /// The reason that `status` names.
-    pub fn of(status: &Status) -> Self {
+    pub fn from_status(status: &Status) -> Self {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
         info.and_then(|info| Self::from_str_name(&info.reason)).unwrap_or_default()
     }
@@ -40,16 +40,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_survives_the_way_to_the_client() {
-        let why = "m2 does not answer";
-        let refusal = ErrorReason::NoLeader.status(Code::Unavailable, "there is no leader", why);
+    fn reason_round_trips_through_headers() {
+        let cause = "m2 does not answer";
+        let status = ErrorReason::NoLeader.status(Code::Unavailable, "there is no leader", cause);
         let mut headers = http::HeaderMap::new();
-        refusal.add_header(&mut headers).unwrap();
+        status.add_header(&mut headers).unwrap();
         let received = Status::from_header_map(&headers).unwrap();
-        assert_eq!(ErrorReason::of(&received), ErrorReason::NoLeader);
-        assert_eq!(ErrorReason::cause(&received), why);
+        assert_eq!(ErrorReason::from_status(&received), ErrorReason::NoLeader);
+        assert_eq!(ErrorReason::cause(&received), cause);
         let plain = Status::unavailable("there is no leader");
-        assert_eq!(ErrorReason::of(&plain), ErrorReason::Unspecified);
+        assert_eq!(ErrorReason::from_status(&plain), ErrorReason::Unspecified);
         assert_eq!(ErrorReason::cause(&plain), "");
     }
 }

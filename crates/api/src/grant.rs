@@ -70,7 +70,7 @@ impl fmt::Display for Grant {
 }
 
 /// Returns all grants that a service spec needs.
-pub fn of_service(spec: &ServiceSpec) -> Vec<Grant> {
+pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
     let ServiceSpec {
         annotations,
         task,
@@ -82,7 +82,7 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<Grant> {
         depends_on,
         autoscale,
         priority,
-        has_own_networks: _,
+        legacy_networks: _,
     } = spec;
     allow_annotations(annotations.as_ref());
     // Task counts are bounded by the stack's quota.
@@ -99,23 +99,23 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<Grant> {
     depends_on.iter().for_each(|Dependency { service: _, condition: _ }| {});
     update.iter().chain(rollback).for_each(allow_update_config);
 
-    let mut grants: Vec<Grant> = task.iter().flat_map(of_task).collect();
-    grants.extend(endpoint.iter().flat_map(of_endpoint));
-    grants.extend(schedule.iter().filter_map(of_schedule));
+    let mut grants: Vec<Grant> = task.iter().flat_map(task_grants).collect();
+    grants.extend(endpoint.iter().flat_map(endpoint_grants));
+    grants.extend(schedule.iter().filter_map(schedule_grant));
     grants.extend((*priority > 0).then_some(Grant::Priority(*priority)));
     grants
 }
 
 /// Returns the first kind of host access in a task spec, if it has any.
 pub fn host_access(task: &TaskSpec) -> Option<String> {
-    of_task(task).into_iter().find_map(|grant| match grant {
+    task_grants(task).into_iter().find_map(|grant| match grant {
         Grant::HostAccess(description) => Some(description),
         _ => None,
     })
 }
 
 /// Returns the first setting of a network that only an admin may create, change or remove.
-pub fn of_network(spec: &NetworkSpec) -> Option<String> {
+pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
     let NetworkSpec {
         annotations,
         driver,
@@ -131,7 +131,7 @@ pub fn of_network(spec: &NetworkSpec) -> Option<String> {
     if *ingress {
         return Some("the ingress role".into());
     }
-    if Driver::of(Some(spec)) != Driver::Overlay {
+    if Driver::from_spec(Some(spec)) != Driver::Overlay {
         return Some(format!("driver {driver}"));
     }
     ipam.iter().find_map(|IpamConfig { subnet, ip_range: _, gateway: _, reserved: _ }| {
@@ -142,20 +142,20 @@ pub fn of_network(spec: &NetworkSpec) -> Option<String> {
 
 /// Returns the first admin-only setting of a secret. Templates read only the secrets and
 /// configs of the task that mounts them, so there is none.
-pub fn of_secret(spec: &SecretSpec) -> Option<String> {
+pub fn restricted_secret_setting(spec: &SecretSpec) -> Option<String> {
     let SecretSpec { annotations, data: _, template_driver: _ } = spec;
     allow_annotations(annotations.as_ref());
     None
 }
 
 /// Like [`of_secret`], for a config.
-pub fn of_config(spec: &ConfigSpec) -> Option<String> {
+pub fn restricted_config_setting(spec: &ConfigSpec) -> Option<String> {
     let ConfigSpec { annotations, data: _, template_driver: _ } = spec;
     allow_annotations(annotations.as_ref());
     None
 }
 
-fn of_task(task: &TaskSpec) -> Vec<Grant> {
+fn task_grants(task: &TaskSpec) -> Vec<Grant> {
     let TaskSpec {
         container,
         resources,
@@ -182,19 +182,19 @@ fn of_task(task: &TaskSpec) -> Vec<Grant> {
     }
     grants.extend(container.iter().flat_map(container::grants));
     for ResourceRequirements { limits, reservations } in resources.as_slice() {
-        grants.extend(limits.iter().chain(reservations).filter_map(of_resources));
+        grants.extend(limits.iter().chain(reservations).filter_map(resources_grant));
     }
     grants
 }
 
-fn of_resources(resources: &Resources) -> Option<Grant> {
+fn resources_grant(resources: &Resources) -> Option<Grant> {
     // CPU and memory are bounded by the stack's quota.
     let Resources { nano_cpus: _, memory_bytes: _, pids, generic } = resources;
     generic.iter().for_each(|GenericResource { kind: _, count: _, names: _ }| {});
     (*pids > MAX_PIDS).then_some(Grant::Pids(*pids))
 }
 
-fn of_endpoint(endpoint: &EndpointSpec) -> impl Iterator<Item = Grant> {
+fn endpoint_grants(endpoint: &EndpointSpec) -> impl Iterator<Item = Grant> {
     let EndpointSpec { mode: _, ports, lb_policy: _, idle_timeout: _ } = endpoint;
     ports.iter().filter_map(|port| {
         let PortConfig {
@@ -212,8 +212,8 @@ fn of_endpoint(endpoint: &EndpointSpec) -> impl Iterator<Item = Grant> {
     })
 }
 
-fn of_schedule(schedule: &Schedule) -> Option<Grant> {
-    let Schedule { cron: _, timezone: _, concurrency: _, history: _ } = schedule;
+fn schedule_grant(schedule: &Schedule) -> Option<Grant> {
+    let Schedule { cron: _, timezone: _, concurrency: _, history_limit: _ } = schedule;
     match schedule.concurrency() {
         Concurrency::Forbid | Concurrency::Replace => None,
         Concurrency::Allow => Some(Grant::ConcurrentRuns),

@@ -8,40 +8,41 @@ use crate::{ContainerSpec, Device, HostAccess};
 pub struct InvalidDevice(String);
 
 /// Whether a device is one that its vendor describes on the node. Its source is its name then, and the rest is empty.
-pub fn is_described(device: &Device) -> bool {
+pub fn is_cdi_device(device: &Device) -> bool {
     device.target.is_empty()
 }
 
 /// Whether one device takes the place of the other.
-pub fn is_same_place(one: &Device, other: &Device) -> bool {
-    let place = |device: &Device| match device.target.as_str() {
+pub fn has_same_target(a: &Device, b: &Device) -> bool {
+    let key = |device: &Device| match device.target.as_str() {
         "" => device.source.clone(),
         target => target.to_owned(),
     };
-    place(one) == place(other)
+    key(a) == key(b)
 }
 
 /// `vendor.com/class=name`
-fn is_name(text: &str) -> bool {
-    let is_word = |word: &str| {
-        word.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && word.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c))
+fn is_cdi_name(text: &str) -> bool {
+    let is_valid_part = |part: &str| {
+        part.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c))
     };
     let parts = text.split_once('=').and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
-    parts.is_some_and(|((vendor, class), name)| [vendor, class, name].into_iter().all(is_word))
+    parts
+        .is_some_and(|((vendor, class), name)| [vendor, class, name].into_iter().all(is_valid_part))
 }
 
 /// Reads `SOURCE[:TARGET[:ACCESS]]` or the name of a device, as `docker run --device` has it.
-pub fn device(text: &str) -> Result<Device, InvalidDevice> {
+pub fn parse_device(text: &str) -> Result<Device, InvalidDevice> {
     let invalid = || InvalidDevice(text.to_owned());
-    if is_name(text) {
+    if is_cdi_name(text) {
         return Ok(Device { source: text.into(), ..Device::default() });
     }
-    let is_access = |word: &str| !word.is_empty() && word.chars().all(|c| "rwm".contains(c));
+    let is_access = |mode: &str| !mode.is_empty() && mode.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, access) = match parts[..] {
         [source] => (source, source, "rwm"),
-        [source, word] if is_access(word) => (source, source, word),
+        [source, mode] if is_access(mode) => (source, source, mode),
         [source, target] => (source, target, "rwm"),
         [source, target, access] if is_access(access) => (source, target, access),
         _ => return Err(invalid()),
@@ -53,8 +54,8 @@ pub fn device(text: &str) -> Result<Device, InvalidDevice> {
 }
 
 /// A device as [`device`] reads it.
-pub fn shown(device: &Device) -> String {
-    if is_described(device) {
+pub fn format_device(device: &Device) -> String {
+    if is_cdi_device(device) {
         return device.source.clone();
     }
     format!("{}:{}:{}", device.source, device.target, device.access)
@@ -62,21 +63,21 @@ pub fn shown(device: &Device) -> String {
 
 impl HostAccess {
     /// What is asked for, in words of compose files.
-    pub fn asked(&self) -> impl Iterator<Item = &'static str> {
-        let all = [
+    pub fn enabled_options(&self) -> impl Iterator<Item = &'static str> {
+        let options = [
             (self.privileged, "privileged"),
             (!self.devices.is_empty(), "devices"),
             (self.pid, "pid: host"),
             (self.ipc, "ipc: host"),
         ];
-        all.into_iter().filter_map(|(is_asked, word)| is_asked.then_some(word))
+        options.into_iter().filter_map(|(enabled, name)| enabled.then_some(name))
     }
 }
 
 impl ContainerSpec {
     /// What the container is to have of its node, in words. Empty for nearly all.
-    pub fn asked_of_host(&self) -> Vec<&'static str> {
-        self.host_access.iter().flat_map(HostAccess::asked).collect()
+    pub fn host_access_options(&self) -> Vec<&'static str> {
+        self.host_access.iter().flat_map(HostAccess::enabled_options).collect()
     }
 
     /// Changes what the container is to have of its node.
@@ -92,27 +93,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_are_read_as_docker_reads_them() {
-        for (text, want) in [
+    fn parses_devices_like_docker() {
+        for (text, expected) in [
             ("/dev/kvm", "/dev/kvm:/dev/kvm:rwm"),
             ("/dev/kvm:r", "/dev/kvm:/dev/kvm:r"),
             ("/dev/sda:/dev/xvda", "/dev/sda:/dev/xvda:rwm"),
             ("/dev/sda:/dev/xvda:rw", "/dev/sda:/dev/xvda:rw"),
             ("vendor.com/class=name", "vendor.com/class=name"),
         ] {
-            assert_eq!(shown(&device(text).unwrap()), want);
+            assert_eq!(format_device(&parse_device(text).unwrap()), expected);
         }
-        for wrong in ["", "kvm", "/etc/passwd", "/dev/a:/etc/b", "/dev/a:/dev/b:x", "/dev/a:b:c:d"]
+        for invalid in
+            ["", "kvm", "/etc/passwd", "/dev/a:/etc/b", "/dev/a:/dev/b:x", "/dev/a:b:c:d"]
         {
-            assert!(device(wrong).is_err(), "{wrong}");
+            assert!(parse_device(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn nothing_asked_is_nothing_said() {
+    fn default_host_access_is_unset() {
         let mut container = ContainerSpec::default();
         container.edit_host_access(|access| access.privileged = true);
-        assert_eq!(container.asked_of_host(), ["privileged"]);
+        assert_eq!(container.host_access_options(), ["privileged"]);
         container.edit_host_access(|access| access.privileged = false);
         assert_eq!(container, ContainerSpec::default());
     }

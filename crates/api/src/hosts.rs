@@ -11,7 +11,7 @@ pub fn is_address(text: &str) -> bool {
 }
 
 /// Whether a text is a line: an address, then names with a blank between them.
-pub fn is_line(line: &str) -> bool {
+pub fn is_valid_entry(line: &str) -> bool {
     let (address, names) = line.split_once(' ').unwrap_or_default();
     let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_whitespace);
     is_address(address) && names.split(' ').all(is_name)
@@ -22,12 +22,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_an_address_and_names() {
+    fn entry_requires_address_and_names() {
         for line in ["10.0.0.1 db", "::1 a b", "host-gateway host.docker.internal"] {
-            assert!(is_line(line), "{line}");
+            assert!(is_valid_entry(line), "{line}");
         }
         for line in ["", "10.0.0.1", "10.0.0.1 ", "db 10.0.0.1", "10.0.0.1 a\tb", "gateway a"] {
-            assert!(!is_line(line), "{line}");
+            assert!(!is_valid_entry(line), "{line}");
         }
     }
 }

@@ -27,15 +27,15 @@ pub fn random_id() -> String {
 }
 
 /// Length of the common beginning of ids from [`alike`], short enough that the first letters still differ.
-const COMMON_LEN: usize = 2;
+const COMMON_PREFIX_LEN: usize = 2;
 
 /// A source of random ids with a common beginning. Objects that are made together are then neighbours in maps ordered by
 /// id, so a change touches a few pages of a large tree instead of one page for each object.
-pub fn alike() -> impl FnMut() -> String {
+pub fn common_prefix_ids() -> impl FnMut() -> String {
     let first = random_id();
     move || {
         let mut id = random_id();
-        id.replace_range(..COMMON_LEN, &first[..COMMON_LEN]);
+        id.replace_range(..COMMON_PREFIX_LEN, &first[..COMMON_PREFIX_LEN]);
         id
     }
 }
@@ -75,28 +75,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_has_25_characters_of_base_36() {
+    fn id_has_25_base36_digits() {
         let id = random_id();
         assert_eq!(id.len(), ID_LEN);
         assert!(id.bytes().all(|b| ALPHABET.contains(&b)));
     }
 
     #[test]
-    fn ids_that_begin_alike_differ_in_what_tables_show() {
-        let mut next = alike();
+    fn common_prefix_ids_have_distinct_short_forms() {
+        let mut next = common_prefix_ids();
         let ids: Vec<String> = std::iter::repeat_with(&mut next).take(1000).collect();
         assert!(ids.iter().all(|id| id.len() == ID_LEN && id[..2] == ids[0][..2]));
-        let shown: std::collections::BTreeSet<&str> = ids.iter().map(|id| short(id)).collect();
-        assert_eq!(shown.len(), ids.len());
+        let short_ids: std::collections::BTreeSet<&str> = ids.iter().map(|id| short(id)).collect();
+        assert_eq!(short_ids.len(), ids.len());
     }
 
     #[test]
-    fn the_stable_hash_stays_what_it_is() {
+    fn stable_hash_matches_known_value() {
         assert_eq!(stable_hash("abc"), 0xe71f_a219_0541_574b);
     }
 
     #[test]
-    fn the_largest_value_fits() {
+    fn maximum_value_fits_id_length() {
         assert_eq!(base36(u128::MAX, ID_LEN).len(), ID_LEN);
         assert_eq!(base36(35, 3), "00z");
     }

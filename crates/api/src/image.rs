@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 const DEFAULT_DOMAIN: &str = "docker.io";
-const OFFICIAL: &str = "library/";
+const OFFICIAL_PREFIX: &str = "library/";
 /// Longest name (domain and path).
 const NAME_MAX: usize = 255;
 
@@ -38,7 +38,7 @@ pub enum ImageRefError {
     Uppercase(String),
     /// 64 hexadecimal digits would be taken for an id.
     #[error("invalid image reference \"{0}\": cannot be 64 hexadecimal characters")]
-    LooksLikeId(String),
+    AmbiguousWithId(String),
 }
 
 static GRAMMAR: LazyLock<Regex> = LazyLock::new(|| {
@@ -57,11 +57,11 @@ impl ImageRef {
     /// Parses and normalises.
     pub fn parse(text: &str) -> Result<Self, ImageRefError> {
         if text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
-            return Err(ImageRefError::LooksLikeId(text.into()));
+            return Err(ImageRefError::AmbiguousWithId(text.into()));
         }
         let (domain, rest) = split_domain(text);
         let path = if domain == DEFAULT_DOMAIN && !rest.contains('/') {
-            format!("{OFFICIAL}{rest}")
+            format!("{OFFICIAL_PREFIX}{rest}")
         } else {
             rest.to_owned()
         };
@@ -70,8 +70,9 @@ impl ImageRef {
         if repository.bytes().any(|b| b.is_ascii_uppercase()) {
             return Err(ImageRefError::Uppercase(text.into()));
         }
-        let whole = format!("{domain}/{path}");
-        let parts = GRAMMAR.captures(&whole).ok_or_else(|| ImageRefError::Format(text.into()))?;
+        let full_name = format!("{domain}/{path}");
+        let parts =
+            GRAMMAR.captures(&full_name).ok_or_else(|| ImageRefError::Format(text.into()))?;
         let group = |name| parts.name(name).map(|m| m.as_str().to_owned());
         let (domain, path) =
             (group("domain").unwrap_or_default(), group("path").unwrap_or_default());
@@ -102,7 +103,7 @@ impl ImageRef {
         if self.domain != DEFAULT_DOMAIN {
             return format!("{}/{}", self.domain, self.path);
         }
-        self.path.strip_prefix(OFFICIAL).unwrap_or(&self.path).to_owned()
+        self.path.strip_prefix(OFFICIAL_PREFIX).unwrap_or(&self.path).to_owned()
     }
 
     /// The same image, pinned to `digest`.
@@ -148,14 +149,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bare_name_is_an_official_image_with_tag_latest() {
+    fn bare_name_defaults_to_library_and_latest() {
         let image = ImageRef::parse("redis").unwrap();
         assert_eq!(image.to_string(), "docker.io/library/redis:latest");
         assert_eq!(image.familiar(), "redis:latest");
     }
 
     #[test]
-    fn a_first_part_that_looks_like_a_host_is_one() {
+    fn detects_registry_host_in_first_component() {
         let image = ImageRef::parse("[2001:db8::1]:5000/r:t").unwrap();
         assert_eq!((image.domain.as_str(), image.path.as_str()), ("[2001:db8::1]:5000", "r"));
         assert_eq!(ImageRef::parse("localhost/a/b").unwrap().domain, "localhost");
@@ -163,14 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_without_tag_has_no_tag() {
+    fn digest_reference_has_no_default_tag() {
         let text = format!("app@sha256:{}", "a".repeat(64));
         let image = ImageRef::parse(&text).unwrap();
         assert_eq!((image.tag.clone(), image.familiar()), (None, text));
     }
 
     #[test]
-    fn what_is_no_reference_is_refused() {
+    fn rejects_invalid_references() {
         let id = "a".repeat(64);
         for text in ["", "app/", "https://x/y", "a///b", "App", "a:", "a@sha256:12", "-a", &id] {
             assert!(ImageRef::parse(text).is_err(), "{text}");

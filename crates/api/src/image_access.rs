@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operator_may_use_own_official_and_granted_repositories() {
+    fn operator_may_use_stack_official_and_granted_repositories() {
         let hosts = ["localhost:5000".to_owned(), "m1:5000".to_owned()];
         let rule = ImageRule { registry_hosts: &hosts, stacks: vec!["", "bank", "shop_db"] };
         let client = ApiClient {
@@ -105,10 +105,10 @@ mod tests {
         for name in allowed.split(' ') {
             assert_eq!(access(name), ImageAccess::Repository, "{name}");
         }
-        let others = "bank bank/private bank_api blog-web shopping/cart shop_db/postgres \
+        let denied = "bank bank/private bank_api blog-web shopping/cart shop_db/postgres \
                       library/shop/web node-exporter2 localhost:5000/busybox m1:5000/bank/api \
                       localhost:5001/shop/web ghcr.io/shop/web";
-        for name in others.split(' ') {
+        for name in denied.split(' ') {
             assert_eq!(access(name), ImageAccess::Registry, "{name}");
         }
     }

@@ -16,7 +16,7 @@ pub struct Interned<M>(Arc<M>);
 
 impl<M> Interned<M> {
     /// Whether both share one message in memory, and are not merely equal.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
@@ -44,7 +44,7 @@ impl<M: Clone> DerefMut for Interned<M> {
 
 impl<M: PartialEq> PartialEq for Interned<M> {
     fn eq(&self, other: &Self) -> bool {
-        self.is_same(other) || *self.0 == *other.0
+        self.ptr_eq(other) || *self.0 == *other.0
     }
 }
 
@@ -84,11 +84,11 @@ mod tests {
     use crate::{Task, TaskSpec};
 
     #[test]
-    fn an_interned_template_is_on_the_wire_what_it_is_alone() {
+    fn encoding_matches_wrapped_message() {
         let template = TaskSpec { force_update: 7, ..TaskSpec::default() };
         let task = Task { spec: Some(template.clone().into()), ..Task::default() };
-        let again = Task::decode(&*task.encode_to_vec()).unwrap();
-        assert_eq!(again, task);
+        let decoded = Task::decode(&*task.encode_to_vec()).unwrap();
+        assert_eq!(decoded, task);
         assert_eq!(
             Interned::<TaskSpec>::decode(&*template.encode_to_vec()).unwrap(),
             template.into()
@@ -96,9 +96,9 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_one_in_memory() {
+    fn clones_share_allocation() {
         let template = Interned::from(TaskSpec::default());
-        assert!(template.is_same(&template.clone()));
-        assert!(!template.is_same(&TaskSpec::default().into()));
+        assert!(template.ptr_eq(&template.clone()));
+        assert!(!template.ptr_eq(&TaskSpec::default().into()));
     }
 }

@@ -73,9 +73,9 @@ const SIGNALS: &[&str] = &[
 ];
 
 /// Number of the last signal.
-const LAST_SIGNAL: u32 = 64;
+const MAX_SIGNAL: u32 = 64;
 /// Largest `n` of `RTMIN+n`.
-const LAST_REALTIME: u32 = 30;
+const MAX_REALTIME_OFFSET: u32 = 30;
 
 /// Whether it names a capability, or `ALL` of them; `CAP_` may be left out, and case does not matter.
 pub fn is_capability(name: &str) -> bool {
@@ -92,15 +92,16 @@ pub fn is_ulimit(name: &str) -> bool {
 /// Whether it is a signal: a number, a name with or without `SIG`, or `RTMIN+n`; case does not matter.
 pub fn is_signal(text: &str) -> bool {
     if let Ok(number) = text.parse::<u32>() {
-        return (1..=LAST_SIGNAL).contains(&number);
+        return (1..=MAX_SIGNAL).contains(&number);
     }
     let upper = text.to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
     match name.strip_prefix("RTMIN") {
         Some("") => true,
         Some(rest) => {
-            let offset = rest.strip_prefix('+').and_then(|digits| digits.parse::<u32>().ok());
-            offset.is_some_and(|offset| offset <= LAST_REALTIME)
+            let offset =
+                rest.strip_prefix('+').and_then(|split_digits| split_digits.parse::<u32>().ok());
+            offset.is_some_and(|offset| offset <= MAX_REALTIME_OFFSET)
         }
         None => SIGNALS.contains(&name),
     }
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_known_in_any_case_and_with_or_without_their_prefix() {
+    fn accepts_any_case_and_optional_prefix() {
         for name in ["net_admin", "CAP_NET_ADMIN", "ALL", "cap_all"] {
             assert!(is_capability(name), "{name}");
         }
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_kernel_knows_is_not_known() {
+    fn rejects_unknown_names() {
         for name in ["", "CAP_", "NET_ADMINS"] {
             assert!(!is_capability(name), "{name}");
         }

@@ -4,9 +4,9 @@
 //! It does no I/O and decides nothing. All other crates use it; it uses none of them.
 #![forbid(unsafe_code)]
 
-mod alike;
 mod error_reason;
 mod redact;
+mod shared_changes;
 
 pub mod audit;
 pub mod constraint;
@@ -16,22 +16,22 @@ pub mod detach_keys;
 pub mod docker_socket;
 pub mod driver;
 pub mod duration;
+pub mod feature_gate;
 pub mod grant;
 pub mod host_access;
 pub mod hosts;
 pub mod id;
 pub mod image;
 pub mod image_access;
+pub mod impersonation;
 pub mod interned;
 pub mod kernel;
-pub mod level;
 pub mod limits;
 pub mod log_driver;
 pub mod mount;
 pub mod name;
+pub mod natural_sort;
 pub mod object;
-pub mod on_behalf;
-pub mod order;
 pub mod port;
 pub mod privileges;
 pub mod quota;
@@ -39,11 +39,11 @@ pub mod replica_read;
 pub mod request_id;
 pub mod resource;
 pub mod rpc;
+pub mod sanitize;
 pub mod size;
 pub mod stack;
 pub mod subnet;
 pub mod template;
-pub mod text;
 pub mod time;
 pub mod userns;
 pub mod volume_credentials;

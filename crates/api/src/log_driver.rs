@@ -8,7 +8,7 @@ pub const NONE: &str = "none";
 /// Accepted names of drivers. All but the last keep logs in the same way.
 const DRIVERS: [&str; 4] = ["", "json-file", "local", NONE];
 /// Options of Docker's drivers that have no effect here.
-const WITHOUT_EFFECT: [&str; 8] =
+const IGNORED_OPTIONS: [&str; 8] =
     ["tag", "labels", "labels-regex", "env", "env-regex", "compress", "mode", "max-buffer-size"];
 
 /// Why a log driver is refused.
@@ -42,13 +42,13 @@ pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
         return Err(LogDriverError::Driver(driver.name.clone()));
     }
     for (key, value) in &driver.options {
-        let sound = match key.as_str() {
+        let is_valid = match key.as_str() {
             "max-size" => size::parse_ram(value).is_ok_and(|bytes| bytes > 0),
             "max-file" => value.parse::<u32>().is_ok_and(|files| (1..=1000).contains(&files)),
-            other if WITHOUT_EFFECT.contains(&other) => true,
+            other if IGNORED_OPTIONS.contains(&other) => true,
             _ => return Err(LogDriverError::Option(key.clone())),
         };
-        if !sound {
+        if !is_valid {
             return Err(LogDriverError::Value { key: key.clone(), value: value.clone() });
         }
     }
@@ -56,7 +56,7 @@ pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
 }
 
 /// The options that are accepted and change nothing.
-pub fn without_effect(driver: &LogDriver) -> impl Iterator<Item = &str> {
+pub fn ignored_options(driver: &LogDriver) -> impl Iterator<Item = &str> {
     let keys = driver.options.keys().map(String::as_str);
-    keys.filter(|key| WITHOUT_EFFECT.contains(key))
+    keys.filter(|key| IGNORED_OPTIONS.contains(key))
 }

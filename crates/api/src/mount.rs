@@ -8,18 +8,18 @@ pub use crate::generated::mount::Type;
 use crate::size;
 
 /// Label of a volume that says who may write to it.
-pub const SHARING: &str = "swarm.sharing";
+pub const SHARING_LABEL: &str = "swarm.sharing";
 /// Its values: any number of tasks may write (the default), or one at a time.
-pub const SHARINGS: [&str; 2] = ["all", "onewriter"];
+pub const SHARING_MODES: [&str; 2] = ["all", "onewriter"];
 
 /// Whether the mount writes to a volume that may have one writer at a time.
-pub fn writes_alone(mount: &Mount) -> bool {
-    let sharing = mount.volume_labels.get(SHARING).map(String::as_str);
+pub fn is_exclusive_writer(mount: &Mount) -> bool {
+    let sharing = mount.volume_labels.get(SHARING_LABEL).map(String::as_str);
     mount.r#type() == Type::Volume && !mount.read_only && sharing == Some("onewriter")
 }
 
 /// Advice for volumes that use a plugin.
-const NO_PLUGINS: &str = "volume plugins are not built: remove the driver and its options, and \
+const PLUGIN_HINT: &str = "volume plugins are not built: remove the driver and its options, and \
                           the volume is the node's own; or use the local driver with type, o and \
                           device, as for nfs or cifs";
 
@@ -27,7 +27,7 @@ const NO_PLUGINS: &str = "volume plugins are not built: remove the driver and it
 pub fn check_driver(driver: &str) -> Result<(), MountError> {
     match driver {
         "" | "local" => Ok(()),
-        other => Err(MountError::Unsupported(format!("volume driver {other}"), NO_PLUGINS)),
+        other => Err(MountError::Unsupported(format!("volume driver {other}"), PLUGIN_HINT)),
     }
 }
 
@@ -47,14 +47,14 @@ pub fn check_options(options: &BTreeMap<String, String>) -> Result<(), MountErro
 /// Refuses options of a tmpfs other than its size and mode.
 pub fn check_tmpfs_option(option: &str) -> Result<(), MountError> {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
-    let sound = match option.split_once('=') {
+    let is_valid = match option.split_once('=') {
         Some(("uid" | "gid" | "nr_inodes", value)) => is_number(value),
         _ => option == "exec",
     };
-    if sound {
+    if is_valid {
         Ok(())
     } else {
-        Err(bad("tmpfs option", option, "want exec, uid=N, gid=N or nr_inodes=N"))
+        Err(invalid_value("tmpfs option", option, "want exec, uid=N, gid=N or nr_inodes=N"))
     }
 }
 
@@ -113,31 +113,31 @@ pub enum MountError {
 /// Parses one value of `--mount`.
 pub fn parse_csv(text: &str) -> Result<Mount, MountError> {
     let mut builder = Builder::default();
-    for field in fields(text)? {
-        builder.field(&field)?;
+    for field in split_fields(text)? {
+        builder.parse_field(&field)?;
     }
     builder.finish()
 }
 
 /// Splits `text` at commas, except within double quotes: `"volume-opt=o=addr=10.0.0.9,rw"`.
-fn fields(text: &str) -> Result<Vec<String>, MountError> {
+fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
     let mut fields = Vec::new();
     let mut rest = Some(text);
     while let Some(text) = rest {
         let Some(quoted) = text.strip_prefix('"') else {
-            let (field, following) = text.split_once(',').unzip();
+            let (field, remainder) = text.split_once(',').unzip();
             fields.push(field.unwrap_or(text).to_owned());
-            rest = following;
+            rest = remainder;
             continue;
         };
         let unclosed = || MountError::Quote(text.to_owned());
         // Two double quotes stand for one within the field.
-        let hidden = quoted.replace("\"\"", "\0\0");
-        let end = hidden.find('"').ok_or_else(unclosed)?;
+        let masked = quoted.replace("\"\"", "\0\0");
+        let end = masked.find('"').ok_or_else(unclosed)?;
         fields.push(quoted[..end].replace("\"\"", "\""));
         rest = match &quoted[end + 1..] {
             "" => None,
-            following => Some(following.strip_prefix(',').ok_or_else(unclosed)?),
+            remainder => Some(remainder.strip_prefix(',').ok_or_else(unclosed)?),
         };
     }
     Ok(fields)
@@ -147,30 +147,35 @@ fn fields(text: &str) -> Result<Vec<String>, MountError> {
 struct Builder {
     mount: Mount,
     // Which families of options were used: bind-*, volume-*, tmpfs-*.
-    used: Vec<&'static str>,
+    prefixes: Vec<&'static str>,
 }
 
 impl Builder {
-    fn field(&mut self, field: &str) -> Result<(), MountError> {
-        let (key, value) = match field.split_once('=') {
+    fn parse_field(&mut self, parse_field: &str) -> Result<(), MountError> {
+        let (key, value) = match parse_field.split_once('=') {
             Some((key, value)) => (key.to_ascii_lowercase(), Some(value)),
-            None => (field.to_ascii_lowercase(), None),
+            None => (parse_field.to_ascii_lowercase(), None),
         };
-        let flag = matches!(key.as_str(), "readonly" | "ro" | "volume-nocopy");
+        let is_flag = matches!(key.as_str(), "readonly" | "ro" | "volume-nocopy");
         let value = match value {
             Some(value) => value,
-            None if flag => "true",
-            None => return Err(MountError::NoValue(field.to_owned())),
+            None if is_flag => "true",
+            None => return Err(MountError::NoValue(parse_field.to_owned())),
         };
         match key.split_once('-') {
-            Some(("bind", option)) => self.bind(option, &key, field, value),
-            Some(("volume", option)) => self.volume(option, &key, field, value),
-            Some(("tmpfs", option)) => self.tmpfs(option, &key, field, value),
-            _ => self.general(&key, field, value),
+            Some(("bind", option)) => self.parse_bind_option(option, &key, parse_field, value),
+            Some(("volume", option)) => self.parse_volume_option(option, &key, parse_field, value),
+            Some(("tmpfs", option)) => self.parse_tmpfs_option(option, &key, parse_field, value),
+            _ => self.parse_common_option(&key, parse_field, value),
         }
     }
 
-    fn general(&mut self, key: &str, field: &str, value: &str) -> Result<(), MountError> {
+    fn parse_common_option(
+        &mut self,
+        key: &str,
+        field: &str,
+        value: &str,
+    ) -> Result<(), MountError> {
         match key {
             "type" => {
                 let kind = match value.to_ascii_lowercase().as_str() {
@@ -178,13 +183,10 @@ impl Builder {
                     "bind" => Type::Bind,
                     "tmpfs" => Type::Tmpfs,
                     other @ ("npipe" | "image" | "cluster") => {
-                        let remedy = "want volume, bind or tmpfs";
-                        return Err(MountError::Unsupported(
-                            format!("mount type '{other}'"),
-                            remedy,
-                        ));
+                        let hint = "want volume, bind or tmpfs";
+                        return Err(MountError::Unsupported(format!("mount type '{other}'"), hint));
                     }
-                    _ => return Err(bad(key, value, "must be volume, bind or tmpfs")),
+                    _ => return Err(invalid_value(key, value, "must be volume, bind or tmpfs")),
                 };
                 self.mount.set_type(kind);
             }
@@ -198,47 +200,49 @@ impl Builder {
         Ok(())
     }
 
-    fn bind(
+    fn parse_bind_option(
         &mut self,
         option: &str,
         key: &str,
         field: &str,
         value: &str,
     ) -> Result<(), MountError> {
-        self.used.push("bind");
+        self.prefixes.push("bind");
         match (option, value) {
             ("propagation", "private" | "rprivate" | "slave" | "rslave") => {
                 self.mount.bind_propagation = value.to_owned();
             }
             ("propagation", "shared" | "rshared") => {
-                let remedy = "want [r]private or [r]slave";
-                return Err(MountError::Unsupported(format!("bind-propagation={value}"), remedy));
+                let hint = "want [r]private or [r]slave";
+                return Err(MountError::Unsupported(format!("bind-propagation={value}"), hint));
             }
-            ("propagation", _) => return Err(bad(key, value, "must be [r]private or [r]slave")),
+            ("propagation", _) => {
+                return Err(invalid_value(key, value, "must be [r]private or [r]slave"));
+            }
             ("nonrecursive", _) => self.mount.bind_nonrecursive = parse_bool(key, value)?,
             ("recursive", "enabled") => self.mount.bind_nonrecursive = false,
             ("recursive", "disabled") => self.mount.bind_nonrecursive = true,
             ("recursive", "writable" | "readonly") => {
-                let remedy = "want enabled or disabled";
-                return Err(MountError::Unsupported(format!("bind-recursive={value}"), remedy));
+                let hint = "want enabled or disabled";
+                return Err(MountError::Unsupported(format!("bind-recursive={value}"), hint));
             }
             ("create-src", _) => {
-                let remedy = "a node never makes the source of a bind";
-                return Err(MountError::Unsupported("bind-create-src".into(), remedy));
+                let hint = "a node never makes the source of a bind";
+                return Err(MountError::Unsupported("bind-create-src".into(), hint));
             }
             _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
         }
         Ok(())
     }
 
-    fn volume(
+    fn parse_volume_option(
         &mut self,
         option: &str,
         key: &str,
         field: &str,
         value: &str,
     ) -> Result<(), MountError> {
-        self.used.push("volume");
+        self.prefixes.push("volume");
         let pair = || {
             let (k, v) = value.split_once('=').unwrap_or((value, ""));
             (k.to_owned(), v.to_owned())
@@ -254,30 +258,30 @@ impl Builder {
             }
             "opt" => self.mount.volume_driver_opts.extend([pair()]),
             "subpath" => {
-                let remedy = "mount the whole volume";
-                return Err(MountError::Unsupported("volume-subpath".into(), remedy));
+                let hint = "mount the whole volume";
+                return Err(MountError::Unsupported("volume-subpath".into(), hint));
             }
             _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
         }
         Ok(())
     }
 
-    fn tmpfs(
+    fn parse_tmpfs_option(
         &mut self,
         option: &str,
         key: &str,
         field: &str,
         value: &str,
     ) -> Result<(), MountError> {
-        self.used.push("tmpfs");
+        self.prefixes.push("tmpfs");
         match option {
             "size" => {
                 self.mount.tmpfs_size_bytes = size::parse_ram(value)
-                    .map_err(|_| bad(key, value, "want a size such as 64m"))?;
+                    .map_err(|_| invalid_value(key, value, "want a size such as 64m"))?;
             }
             "mode" => {
                 self.mount.tmpfs_mode = u32::from_str_radix(value, 8)
-                    .map_err(|_| bad(key, value, "want an octal mode such as 1777"))?;
+                    .map_err(|_| invalid_value(key, value, "want an octal mode such as 1777"))?;
             }
             _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
         }
@@ -290,7 +294,7 @@ impl Builder {
             Type::Bind => "bind",
             Type::Tmpfs => "tmpfs",
         };
-        if let Some(prefix) = self.used.iter().find(|prefix| **prefix != kind) {
+        if let Some(prefix) = self.prefixes.iter().find(|prefix| **prefix != kind) {
             return Err(MountError::Mixed { prefix, kind: kind.to_owned() });
         }
         if self.mount.target.is_empty() {
@@ -304,7 +308,7 @@ impl Builder {
     }
 }
 
-fn bad(key: &str, value: &str, allowed: &'static str) -> MountError {
+fn invalid_value(key: &str, value: &str, allowed: &'static str) -> MountError {
     MountError::Value { key: key.to_owned(), value: value.to_owned(), allowed }
 }
 
@@ -312,7 +316,7 @@ fn parse_bool(key: &str, value: &str) -> Result<bool, MountError> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(bad(key, value, "must be true or false")),
+        _ => Err(invalid_value(key, value, "must be true or false")),
     }
 }
 
@@ -321,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mount_is_a_volume_unless_it_says_otherwise() {
+    fn mount_type_defaults_to_volume() {
         let mount = parse_csv("source=v1,destination=/b").unwrap();
         assert_eq!((mount.r#type(), mount.source.as_str()), (Type::Volume, "v1"));
         let mount = parse_csv("type=bind,source=/a,target=/b,readonly").unwrap();
@@ -330,14 +334,14 @@ mod tests {
     }
 
     #[test]
-    fn volume_labels_may_be_empty_and_many() {
+    fn parses_repeated_and_empty_volume_labels() {
         let mount = parse_csv("type=volume,target=/b,volume-label=k=v,volume-label=e=").unwrap();
         assert_eq!(mount.volume_labels["k"], "v");
         assert_eq!(mount.volume_labels["e"], "");
     }
 
     #[test]
-    fn options_of_a_volume_may_hold_commas_within_quotes() {
+    fn quoted_fields_may_contain_commas() {
         let text = "source=v,target=/b,volume-opt=type=nfs,\"volume-opt=o=addr=10.0.0.9,rw\",\
                     volume-opt=device=:/x";
         let mount = parse_csv(text).unwrap();
@@ -349,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_mount_is_refused() {
+    fn rejects_invalid_mounts() {
         for text in [
             "",
             "type=bind,target=/b",

@@ -8,7 +8,7 @@ mod service;
 mod task;
 
 use crate::generated::{
-    Annotations, AuditPage, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service,
+    Annotations, AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service,
     Task, object,
 };
 
@@ -53,13 +53,13 @@ pub trait Stored: Clone + PartialEq + Send + Sync + 'static {
     }
 }
 
-fn name_of(annotations: Option<&Annotations>) -> &str {
+fn annotation_name(annotations: Option<&Annotations>) -> &str {
     annotations.map_or("", |a| a.name.as_str())
 }
 
-macro_rules! stored {
+macro_rules! impl_stored {
     ($type:ident, $kind:ident, $noun:literal, $variant:ident, $annotations:expr) => {
-        stored!($type, $kind, $noun, $variant, $annotations, |_| false);
+        impl_stored!($type, $kind, $noun, $variant, $annotations, |_| false);
     };
     ($type:ident, $kind:ident, $noun:literal, $variant:ident, $annotations:expr, $pending:expr) => {
         impl Stored for $type {
@@ -80,7 +80,7 @@ macro_rules! stored {
                     return "";
                 }
                 let annotations: fn(&Self) -> Option<&Annotations> = $annotations;
-                name_of(annotations(self))
+                annotation_name(annotations(self))
             }
             fn is_pending_delete(&self) -> bool {
                 let pending: fn(&Self) -> bool = $pending;
@@ -109,23 +109,29 @@ macro_rules! stored {
     };
 }
 
-stored!(Node, Node, "node", Node, |n| n.spec.as_ref()?.annotations.as_ref());
-stored!(Service, Service, "service", Service, |s| s.spec.as_ref()?.annotations.as_ref());
+impl_stored!(Node, Node, "node", Node, |n| n.spec.as_ref()?.annotations.as_ref());
+impl_stored!(Service, Service, "service", Service, |s| s.spec.as_ref()?.annotations.as_ref());
 // A task has no name of its own: it is named by its service and slot.
-stored!(Task, Task, "task", Task, |_| None);
-stored!(Network, Network, "network", Network, |n| n.spec.as_ref()?.annotations.as_ref(), |n| n
-    .pending_delete);
-stored!(Secret, Secret, "secret", Secret, |s| s.spec.as_ref()?.annotations.as_ref());
-stored!(Config, Config, "config", Config, |c| c.spec.as_ref()?.annotations.as_ref());
-stored!(AuditPage, AuditPage, "audit page", AuditPage, |_| None);
-stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
+impl_stored!(Task, Task, "task", Task, |_| None);
+impl_stored!(
+    Network,
+    Network,
+    "network",
+    Network,
+    |n| n.spec.as_ref()?.annotations.as_ref(),
+    |n| n.pending_delete
+);
+impl_stored!(Secret, Secret, "secret", Secret, |s| s.spec.as_ref()?.annotations.as_ref());
+impl_stored!(Config, Config, "config", Config, |c| c.spec.as_ref()?.annotations.as_ref());
+impl_stored!(AuditBatch, AuditBatch, "audit page", AuditBatch, |_| None);
+impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn an_object_of_any_kind_costs_no_more_than_its_own_kind() {
+    fn object_variants_are_boxed() {
         assert!(size_of::<Object>() <= 16, "{} bytes", size_of::<Object>());
         let mut object = Task { id: "t1".into(), ..Task::default() }.into_object();
         Task::from_object_mut(&mut object).unwrap().slot = 7;

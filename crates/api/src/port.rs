@@ -77,8 +77,8 @@ pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     let published = Some(published).filter(|p| !p.is_empty());
     let target = parse_range(target)?;
     let published = published.map(parse_range).transpose()?;
-    let longest = published.into_iter().chain([target]).map(|(first, last)| last - first).max();
-    if usize::from(longest.unwrap_or(0)) >= MAX_PER_SERVICE {
+    let max_span = published.into_iter().chain([target]).map(|(first, last)| last - first).max();
+    if usize::from(max_span.unwrap_or(0)) >= MAX_PER_SERVICE {
         return Err(PortError::TooMany(text.to_owned()));
     }
     let port = |published: u16, target: u16| PortConfig {
@@ -136,8 +136,8 @@ pub fn parse_published(text: &str) -> Result<RangeInclusive<u16>, PortError> {
 
 /// A port's name is a label in DNS, with an underscore before it.
 fn parse_name(text: &str) -> Result<String, PortError> {
-    let fits = (1..=62).contains(&text.len());
-    if fits && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
+    let has_valid_len = (1..=62).contains(&text.len());
+    if has_valid_len && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         Ok(text.to_owned())
     } else {
         Err(PortError::Name(text.to_owned()))
@@ -161,23 +161,29 @@ impl PortConfig {
 }
 
 /// Whether the allocated `port` is the one that `asked` left without a number.
-pub fn is_allocated_for(port: &PortConfig, asked: &PortConfig) -> bool {
+pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
     port.published != 0
         && (&port.name, port.protocol, port.target, port.mode, &port.host_ip)
-            == (&asked.name, asked.protocol, asked.target, asked.mode, &asked.host_ip)
+            == (
+                &requested.name,
+                requested.protocol,
+                requested.target,
+                requested.mode,
+                &requested.host_ip,
+            )
 }
 
 /// Whether two ports conflict on one host: the same number, the same protocol, and an address in common. A port in ingress
 /// mode and one in host mode need different numbers on all addresses.
-pub fn meet(one: &PortConfig, other: &PortConfig) -> bool {
-    let any = one.host_ip.is_empty() || other.host_ip.is_empty() || one.mode != other.mode;
-    (one.published, one.protocol) == (other.published, other.protocol)
-        && (any || one.host_ip == other.host_ip)
+pub fn conflicts_on_host(a: &PortConfig, b: &PortConfig) -> bool {
+    let any_address = a.host_ip.is_empty() || b.host_ip.is_empty() || a.mode != b.mode;
+    (a.published, a.protocol) == (b.published, b.protocol)
+        && (any_address || a.host_ip == b.host_ip)
 }
 
 /// Whether two services cannot both publish these ports. In host mode they can: the scheduler places them on different nodes.
-pub fn exclude(one: &PortConfig, other: &PortConfig) -> bool {
-    meet(one, other) && (one.is_ingress() || other.is_ingress())
+pub fn conflicts_in_cluster(a: &PortConfig, b: &PortConfig) -> bool {
+    conflicts_on_host(a, b) && (a.is_ingress() || b.is_ingress())
 }
 
 /// The publish mode as users write it.
@@ -240,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_short_form_knows_ranges_and_protocols() {
+    fn short_syntax_supports_ranges_and_protocols() {
         assert_eq!(pairs("80"), [(0, 80)]);
         assert_eq!(pairs("8080-8081:80-81"), [(8080, 80), (8081, 81)]);
         assert_eq!(pairs("8080-8081:80"), [(8080, 80), (8081, 80)]);
@@ -248,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_short_form_is_refused() {
+    fn rejects_invalid_short_syntax() {
         for text in ["80/xyz", "tcp", "", "80-82:90-91", "0", "70000", "81-80", "a:80:80"] {
             assert!(parse_short(text).is_err(), "{text}");
         }
@@ -258,39 +264,39 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_no_longer_than_a_service_may_have_ports() {
+    fn rejects_range_above_service_limit() {
         assert_eq!(pairs("1001-2000:1-1000").len(), 1000);
         for text in ["1-65535:1-65535", "1-1001", "1-1001:80"] {
             assert_eq!(parse_short(text), Err(PortError::TooMany(text.into())));
         }
-        let said = PortError::TooMany("10000-20000".into()).to_string();
-        assert!(said.contains("--network host"), "the way out is named: {said}");
+        let message = PortError::TooMany("10000-20000".into()).to_string();
+        assert!(message.contains("--network host"), "the way out is named: {message}");
     }
 
     #[test]
-    fn an_address_is_kept_with_every_port_of_a_range_and_all_addresses_are_none() {
+    fn host_address_applies_to_entire_range() {
         let ports = parse_short("127.0.0.1:8080-8081:80-81/udp").unwrap();
-        let shown: Vec<_> = ports.iter().map(|p| (p.host_ip.as_str(), p.published)).collect();
-        assert_eq!(shown, [("127.0.0.1", 8080), ("127.0.0.1", 8081)]);
+        let bindings: Vec<_> = ports.iter().map(|p| (p.host_ip.as_str(), p.published)).collect();
+        assert_eq!(bindings, [("127.0.0.1", 8080), ("127.0.0.1", 8081)]);
         assert_eq!(parse_short("[::1]:80:80").unwrap()[0].host_ip, "::1");
         assert_eq!(parse_short("10.0.0.1::80").unwrap()[0].published, 0);
         assert_eq!(parse_short("0.0.0.0:80:80").unwrap()[0].host_ip, "");
     }
 
     #[test]
-    fn ports_meet_when_they_have_number_protocol_and_an_address_in_common() {
+    fn conflict_requires_same_number_protocol_and_address() {
         let port = |text| parse_short(text).unwrap().remove(0);
-        assert!(meet(&port("80:80"), &port("127.0.0.1:80:8080")));
-        assert!(meet(&port("10.0.0.1:80:80"), &port("10.0.0.1:80:81")));
+        assert!(conflicts_on_host(&port("80:80"), &port("127.0.0.1:80:8080")));
+        assert!(conflicts_on_host(&port("10.0.0.1:80:80"), &port("10.0.0.1:80:81")));
         for other in ["80:80/udp", "81:80", "10.0.0.1:80:80"] {
-            assert!(!meet(&port("127.0.0.1:80:80"), &port(other)), "{other}");
+            assert!(!conflicts_on_host(&port("127.0.0.1:80:80"), &port(other)), "{other}");
         }
         let host = parse_long("published=80,target=80,mode=host,host_ip=10.0.0.1").unwrap();
-        assert!(meet(&port("127.0.0.1:80:80"), &host));
+        assert!(conflicts_on_host(&port("127.0.0.1:80:80"), &host));
     }
 
     #[test]
-    fn the_long_form_defaults_to_ingress_and_tcp() {
+    fn long_syntax_defaults_to_ingress_and_tcp() {
         let port = parse_long("target=80,published=8080").unwrap();
         assert_eq!((port.target, port.published, port.mode()), (80, 8080, PublishMode::Ingress));
         assert_eq!(parse_long("target=22,mode=host").unwrap().mode(), PublishMode::Host);
@@ -302,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_long_form_is_refused() {
+    fn rejects_invalid_long_syntax() {
         for text in ["target=abc", "published=80", "target=80,mode=x", "target=80,foo=1", "a=b"] {
             assert!(parse_long(text).is_err(), "{text}");
         }

@@ -18,7 +18,7 @@ pub enum PrivilegesError {
     #[error("unknown security option \"{0}\": want no-new-privileges, seccomp=… or apparmor=…")]
     Unknown(String),
     #[error("security option {0} is not built")]
-    NotBuilt(String),
+    Unsupported(String),
     #[error("security option {option}: {value:?} is neither true nor false")]
     NotBoolean { option: &'static str, value: String },
     #[error("security option {0} needs a value")]
@@ -43,16 +43,16 @@ impl Privileges {
             Some((name, value)) => (name.trim(), Some(value.trim())),
             None => (option.trim(), None),
         };
-        let needed = || match value {
+        let required = || match value {
             None | Some("") => Err(PrivilegesError::NoValue(name.to_owned())),
             Some(value) => Ok(value),
         };
         match name {
-            "no-new-privileges" => self.no_new_privileges = boolean(value)?,
-            "seccomp" => self.seccomp = seccomp(needed()?, read)?,
-            "apparmor" => self.apparmor = app_armor(needed()?),
+            "no-new-privileges" => self.no_new_privileges = parse_bool_option(value)?,
+            "seccomp" => self.seccomp = parse_seccomp(required()?, read)?,
+            "apparmor" => self.apparmor = parse_app_armor(required()?),
             "label" | "systempaths" | "writable-cgroups" | "credentialspec" => {
-                return Err(PrivilegesError::NotBuilt(name.to_owned()));
+                return Err(PrivilegesError::Unsupported(name.to_owned()));
             }
             _ => return Err(PrivilegesError::Unknown(option.to_owned())),
         }
@@ -67,15 +67,16 @@ impl Privileges {
         match &self.apparmor {
             Some(options) if options.mode() == AppArmorMode::Profile => {
                 let name = &options.profile;
-                let good = (1..=MAX_NAME).contains(&name.len()) && !name.contains(char::is_control);
-                if good { Ok(()) } else { Err(PrivilegesError::InvalidName(name.clone())) }
+                let is_valid =
+                    (1..=MAX_NAME).contains(&name.len()) && !name.contains(char::is_control);
+                if is_valid { Ok(()) } else { Err(PrivilegesError::InvalidName(name.clone())) }
             }
             _ => Ok(()),
         }
     }
 }
 
-fn boolean(value: Option<&str>) -> Result<bool, PrivilegesError> {
+fn parse_bool_option(value: Option<&str>) -> Result<bool, PrivilegesError> {
     match value {
         None | Some("true") => Ok(true),
         Some("false") => Ok(false),
@@ -86,7 +87,7 @@ fn boolean(value: Option<&str>) -> Result<bool, PrivilegesError> {
     }
 }
 
-fn seccomp(
+fn parse_seccomp(
     value: &str,
     read: impl FnOnce(&str) -> io::Result<String>,
 ) -> Result<Option<SeccompOptions>, PrivilegesError> {
@@ -102,7 +103,7 @@ fn seccomp(
     }
 }
 
-fn app_armor(value: &str) -> Option<AppArmorOptions> {
+fn parse_app_armor(value: &str) -> Option<AppArmorOptions> {
     match value {
         "default" => None,
         "unconfined" => {
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     fn set(options: &[&str]) -> Result<Privileges, String> {
-        let mut all = Privileges::default();
+        let mut privileges = Privileges::default();
         for option in options {
             let read = |path: &str| match path {
                 "p.json" => Ok(r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#.to_owned()),
@@ -147,25 +148,25 @@ mod tests {
                 "other.json" => Ok("{}".to_owned()),
                 _ => Err(io::ErrorKind::NotFound.into()),
             };
-            all.set(option, read).map_err(|error| error.to_string())?;
+            privileges.set(option, read).map_err(|error| error.to_string())?;
         }
-        Ok(all)
+        Ok(privileges)
     }
 
     #[test]
-    fn options_are_taken_with_either_sign_and_the_last_one_wins() {
-        let all = set(&["no-new-privileges", "seccomp:p.json", "apparmor=web"]).unwrap();
-        assert!(all.no_new_privileges);
-        assert!(all.seccomp.unwrap().profile.contains("SCMP_ACT_ALLOW"));
-        assert_eq!(all.apparmor.unwrap().profile, "web");
-        let none = ["no-new-privileges:true", "no-new-privileges=false"];
-        assert_eq!(set(&none).unwrap(), Privileges::default());
-        let back = ["seccomp=unconfined", "seccomp=builtin"];
-        assert_eq!(set(&back).unwrap(), Privileges::default());
+    fn accepts_both_separators_and_last_option_wins() {
+        let privileges = set(&["no-new-privileges", "seccomp:p.json", "apparmor=web"]).unwrap();
+        assert!(privileges.no_new_privileges);
+        assert!(privileges.seccomp.unwrap().profile.contains("SCMP_ACT_ALLOW"));
+        assert_eq!(privileges.apparmor.unwrap().profile, "web");
+        let disabled = ["no-new-privileges:true", "no-new-privileges=false"];
+        assert_eq!(set(&disabled).unwrap(), Privileges::default());
+        let reset = ["seccomp=unconfined", "seccomp=builtin"];
+        assert_eq!(set(&reset).unwrap(), Privileges::default());
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_what_is_allowed() {
+    fn errors_describe_allowed_values() {
         for (option, expected) in [
             (
                 "nnp",

@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Formatter, Result};
 
 use crate::generated::{
-    ClusterKeys, ConfigAssignment, ConfigSpec, EngineBytes, GetRecoveryKeyResponse,
+    ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk, GetRecoveryKeyResponse,
     GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens, RegistryAuth, RootCa,
     RootRotation, RotateRootCaRequest, SecretAssignment, SecretSpec, TunnelSecret, UnlockRequest,
 };
@@ -19,7 +19,7 @@ impl Debug for SecretSpec {
     }
 }
 
-impl Debug for EngineBytes {
+impl Debug for EngineChunk {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.debug_struct("EngineBytes")
             .field("node", &self.node)
@@ -85,7 +85,7 @@ impl Debug for RootRotation {
     }
 }
 
-macro_rules! hidden {
+macro_rules! impl_opaque_debug {
     ($($type:ident),*) => {
         $(impl Debug for $type {
             fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -95,7 +95,7 @@ macro_rules! hidden {
     };
 }
 
-hidden!(GetUnlockKeyResponse, GetRecoveryKeyResponse, UnlockRequest);
+impl_opaque_debug!(GetUnlockKeyResponse, GetRecoveryKeyResponse, UnlockRequest);
 
 impl Debug for RotateRootCaRequest {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

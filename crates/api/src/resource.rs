@@ -9,14 +9,14 @@ pub enum ResourceError {
     #[error("invalid number of cpus \"{0}\": want a number such as 0.5, with at most 9 decimals")]
     Cpus(String),
     /// A resource that a node advertises.
-    #[error("invalid generic resource {kind}={value}: {why}")]
+    #[error("invalid generic resource {kind}={value}: {reason}")]
     Advertised {
         /// Which kind.
         kind: String,
         /// Its value.
         value: String,
         /// What is wrong.
-        why: &'static str,
+        reason: &'static str,
     },
     /// Not KIND=N.
     #[error("invalid generic resource \"{0}\": want KIND=NUMBER, such as gpu=2")]
@@ -47,35 +47,38 @@ pub fn parse_generic(text: &str) -> Result<GenericResource, ResourceError> {
 }
 
 /// Resources that a node advertises: `ssd=3` is a number of them, `gpu=UUID1` and `gpu=UUID2` are two with names.
-pub fn advertised(said: &[String]) -> Result<Vec<GenericResource>, ResourceError> {
-    let mut all: Vec<GenericResource> = Vec::new();
-    for text in said {
+pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, ResourceError> {
+    let mut resources: Vec<GenericResource> = Vec::new();
+    for text in entries {
         let (kind, value) = text.split_once('=').unwrap_or((text, ""));
-        let wrong = |why| ResourceError::Advertised { kind: kind.into(), value: value.into(), why };
+        let invalid =
+            |reason| ResourceError::Advertised { kind: kind.into(), value: value.into(), reason };
         if kind.is_empty() || value.is_empty() || value.contains(',') {
-            return Err(wrong("want KIND=NUMBER, or KIND=NAME for each one that has a name"));
+            return Err(invalid("want KIND=NUMBER, or KIND=NAME for each one that has a name"));
         }
-        let known = all.iter_mut().find(|resource| resource.kind == kind);
-        match (value.parse::<i64>(), known) {
+        let existing = resources.iter_mut().find(|resource| resource.kind == kind);
+        match (value.parse::<i64>(), existing) {
             (Ok(count), None) if count >= 0 => {
-                all.push(GenericResource { kind: kind.into(), count, names: Vec::new() });
+                resources.push(GenericResource { kind: kind.into(), count, names: Vec::new() });
             }
-            (Ok(_), None) => return Err(wrong("a number must not be negative")),
+            (Ok(_), None) => return Err(invalid("a number must not be negative")),
             (Err(_), None) => {
                 let names = vec![value.to_owned()];
-                all.push(GenericResource { kind: kind.into(), count: 0, names });
+                resources.push(GenericResource { kind: kind.into(), count: 0, names });
             }
-            (Ok(_), Some(_)) => return Err(wrong("a kind has one number, or names that are none")),
-            (Err(_), Some(known)) if known.names.is_empty() => {
-                return Err(wrong("the kind has a number already"));
+            (Ok(_), Some(_)) => {
+                return Err(invalid("a kind has one number, or names that are none"));
             }
-            (Err(_), Some(known)) if known.names.iter().any(|name| name == value) => {
-                return Err(wrong("it is named twice"));
+            (Err(_), Some(existing)) if existing.names.is_empty() => {
+                return Err(invalid("the kind has a number already"));
             }
-            (Err(_), Some(known)) => known.names.push(value.to_owned()),
+            (Err(_), Some(existing)) if existing.names.iter().any(|name| name == value) => {
+                return Err(invalid("it is named twice"));
+            }
+            (Err(_), Some(existing)) => existing.names.push(value.to_owned()),
         }
     }
-    Ok(all)
+    Ok(resources)
 }
 
 /// How many of its kind there are.
@@ -88,10 +91,10 @@ pub fn amount(resource: &GenericResource) -> i64 {
 }
 
 /// Whether `available` covers every kind of `wanted`.
-pub fn fits(wanted: &[GenericResource], available: &[GenericResource]) -> bool {
-    wanted.iter().all(|want| {
-        let have: i64 = available.iter().filter(|a| a.kind == want.kind).map(amount).sum();
-        have >= amount(want)
+pub fn fits(required: &[GenericResource], available: &[GenericResource]) -> bool {
+    required.iter().all(|request| {
+        let total: i64 = available.iter().filter(|a| a.kind == request.kind).map(amount).sum();
+        total >= amount(request)
     })
 }
 
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpus_are_counted_in_billionths() {
+    fn parses_cpus_as_nano_cpus() {
         assert_eq!(parse_cpus("1.5"), Ok(1_500_000_000));
         assert_eq!(parse_cpus(".001"), Ok(1_000_000));
         assert_eq!(parse_cpus("2"), Ok(2_000_000_000));
@@ -110,15 +113,18 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_a_number_of_a_kind_or_names() {
-        let said = |said: &[&str]| {
-            let said: Vec<String> = said.iter().map(|text| (*text).to_owned()).collect();
-            advertised(&said).map_err(|error| error.to_string())
+    fn parses_discrete_and_named_resources() {
+        let parse = |parse: &[&str]| {
+            let entries: Vec<String> = parse.iter().map(|text| (*text).to_owned()).collect();
+            parse_advertised(&entries).map_err(|error| error.to_string())
         };
-        let all = said(&["gpu=A", "ssd=3", "gpu=B"]).unwrap();
-        assert_eq!((all[0].kind.as_str(), all[0].names.join(",")), ("gpu", "A,B".to_owned()));
-        assert_eq!((all[1].count, all[1].names.len()), (3, 0));
-        for (wrong, why) in [
+        let resources = parse(&["gpu=A", "ssd=3", "gpu=B"]).unwrap();
+        assert_eq!(
+            (resources[0].kind.as_str(), resources[0].names.join(",")),
+            ("gpu", "A,B".to_owned())
+        );
+        assert_eq!((resources[1].count, resources[1].names.len()), (3, 0));
+        for (invalid, reason) in [
             (&["gpu"][..], "want KIND=NUMBER"),
             (&["=3"], "want KIND=NUMBER"),
             (&["gpu=A,B"], "want KIND=NUMBER"),
@@ -127,19 +133,19 @@ mod tests {
             (&["gpu=2", "gpu=A"], "has a number already"),
             (&["gpu=A", "gpu=A"], "named twice"),
         ] {
-            assert!(said(wrong).unwrap_err().contains(why), "{wrong:?}");
+            assert!(parse(invalid).unwrap_err().contains(reason), "{invalid:?}");
         }
     }
 
     #[test]
-    fn named_resources_count_by_their_names() {
+    fn named_resources_are_counted_by_name() {
         let named = GenericResource {
             kind: "gpu".into(),
             count: 0,
             names: vec!["g0".into(), "g1".into(), "g2".into()],
         };
-        let want = |n| vec![parse_generic(&format!("gpu={n}")).unwrap()];
-        assert!(fits(&want(2), std::slice::from_ref(&named)) && !fits(&want(4), &[named]));
-        assert!(!fits(&want(1), &[]));
+        let gpus = |n| vec![parse_generic(&format!("gpu={n}")).unwrap()];
+        assert!(fits(&gpus(2), std::slice::from_ref(&named)) && !fits(&gpus(4), &[named]));
+        assert!(!fits(&gpus(1), &[]));
     }
 }

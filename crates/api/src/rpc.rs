@@ -31,8 +31,8 @@ pub fn all() -> Vec<Rpc> {
 
 /// All messages of `proto/`.
 pub fn messages() -> Vec<DescriptorProto> {
-    let own = files().file.into_iter().filter(|f| f.package().starts_with("swarm."));
-    own.flat_map(|f| f.message_type).collect()
+    let swarm_files = files().file.into_iter().filter(|f| f.package().starts_with("swarm."));
+    swarm_files.flat_map(|f| f.message_type).collect()
 }
 
 fn files() -> FileDescriptorSet {
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_of_all_services_are_known() {
+    fn lists_methods_of_all_services() {
         let calls = all();
         assert!(calls.len() > 50, "{}", calls.len());
         for path in ["/swarm.v1.Control/GetCluster", "/swarm.v1.Raft/Append"] {

@@ -21,13 +21,13 @@ pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
         return Err(error());
     }
     let suffix = suffix.to_ascii_lowercase();
-    let mut letters = suffix.chars();
-    let scale = match letters.next() {
+    let mut chars = suffix.chars();
+    let scale = match chars.next() {
         None => return Ok(number as i64),
         Some('b') if suffix.len() == 1 => return Ok(number as i64),
         Some(unit) => UNITS.find(unit).ok_or_else(error)?,
     };
-    if !matches!(letters.as_str(), "" | "b" | "ib") {
+    if !matches!(chars.as_str(), "" | "b" | "ib") {
         return Err(error());
     }
     Ok((number * 1024f64.powi(scale as i32 + 1)) as i64)
@@ -35,26 +35,26 @@ pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
 
 /// Formats with binary units and four digits: `2MiB`.
 pub fn format_binary(bytes: u64) -> String {
-    scaled(bytes, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 4)
+    format_scaled(bytes, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 4)
 }
 
 /// Formats with decimal units and three digits: `1.05MB`.
 pub fn format_decimal(bytes: u64) -> String {
-    scaled(bytes, 1000.0, &["B", "kB", "MB", "GB", "TB", "PB", "EB"], 3)
+    format_scaled(bytes, 1000.0, &["B", "kB", "MB", "GB", "TB", "PB", "EB"], 3)
 }
 
-fn scaled(bytes: u64, base: f64, units: &[&str], digits: usize) -> String {
+fn format_scaled(bytes: u64, base: f64, units: &[&str], digits: usize) -> String {
     let mut value = bytes as f64;
     let mut unit = 0;
     while value >= base && unit + 1 < units.len() {
         value /= base;
         unit += 1;
     }
-    format!("{}{}", significant(value, digits), units[unit])
+    format!("{}{}", format_significant(value, digits), units[unit])
 }
 
 /// As C's `%.Ng`: N significant digits without trailing zeros.
-fn significant(value: f64, digits: usize) -> String {
+fn format_significant(value: f64, digits: usize) -> String {
     let exponential = format!("{:.*e}", digits - 1, value);
     let exponent: i32 = exponential.rsplit('e').next().and_then(|e| e.parse().ok()).unwrap_or(0);
     let precision = digits as i32;
@@ -84,14 +84,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused() {
+    fn rejects_invalid_sizes() {
         for text in ["", "lots", " 64 ", "64m b", "-1", "64x", "64bb", "64mib2x"] {
             assert!(parse_ram(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn sizes_print_with_few_digits() {
+    fn formats_with_significant_digits() {
         assert_eq!(format_binary(2_097_152), "2MiB");
         assert_eq!(format_decimal(1_048_576), "1.05MB");
         assert_eq!(format_decimal(0), "0B");

@@ -13,7 +13,7 @@ pub const REGISTRY_LABEL: &str = "swarm.registry";
 pub const REGISTRY_NAME: &str = "registry";
 
 /// The stack that an object belongs to; empty if it belongs to none.
-pub fn of(annotations: Option<&Annotations>) -> &str {
+pub fn namespace(annotations: Option<&Annotations>) -> &str {
     let stack = annotations.and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL));
     stack.map_or("", String::as_str)
 }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_at_an_underscore_and_ignores_case() {
+    fn strip_prefix_requires_underscore_and_ignores_case() {
         assert_eq!(strip_prefix("Shop_db_1", "shop"), Some("db_1"));
         for (name, stack) in [("shop", "shop"), ("shops_db", "shop"), ("_db", ""), ("ä_", "a")] {
             assert_eq!(strip_prefix(name, stack), None, "{name}");

@@ -7,16 +7,16 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use crate::generated::Network;
 
 /// Longest prefix of an IPv6 subnet: what is left holds an IPv4 address.
-pub const LONGEST_SIX: u8 = 96;
+pub const MAX_IPV6_PREFIX_LEN: u8 = 96;
 
 /// The IPv6 address in `subnet` that belongs to an IPv4 `address` of the same network. So IPv6 addresses need no
 /// allocation, and are as unique as IPv4 ones.
-pub fn six(subnet: Ipv6Net, address: Ipv4Addr) -> Ipv6Addr {
+pub fn derive_ipv6(subnet: Ipv6Net, address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(subnet.network().to_bits() | u128::from(address.to_bits()))
 }
 
 /// The IPv4 address that an IPv6 address in `subnet` belongs to, if there is one.
-pub fn carried(subnet: Ipv6Net, address: Ipv6Addr) -> Option<Ipv4Addr> {
+pub fn embedded_ipv4(subnet: Ipv6Net, address: Ipv6Addr) -> Option<Ipv4Addr> {
     let rest = address.to_bits().checked_sub(subnet.network().to_bits())?;
     u32::try_from(rest).ok().map(Ipv4Addr::from_bits)
 }
@@ -42,12 +42,12 @@ pub fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
 impl Network {
     /// Its IPv4 subnets as allocated, the gateway's first; none before that.
     pub fn subnets(&self) -> Vec<Ipv4Net> {
-        let all = std::iter::once(&self.subnet).chain(&self.more_subnets);
+        let all = std::iter::once(&self.subnet).chain(&self.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     }
 
     /// Its IPv4 subnets as the user set them, the gateway's first; none if the cluster chooses.
-    pub fn asked_subnets(&self) -> Vec<Ipv4Net> {
+    pub fn configured_subnets(&self) -> Vec<Ipv4Net> {
         let ipam = self.spec.as_ref().map_or(&[][..], |s| &s.ipam);
         ipam.iter().filter_map(|config| config.subnet.parse().ok()).collect()
     }
@@ -55,12 +55,12 @@ impl Network {
     /// Its allocated subnets, or those that the user set.
     pub fn claimed_subnets(&self) -> Vec<Ipv4Net> {
         let mut all = self.subnets();
-        all.extend(self.asked_subnets());
+        all.extend(self.configured_subnets());
         all
     }
 
     /// Its IPv6 subnet as allocated, if it has one.
-    pub fn six(&self) -> Option<Ipv6Net> {
+    pub fn ipv6_subnet(&self) -> Option<Ipv6Net> {
         self.subnet6.parse().ok()
     }
 }
@@ -70,32 +70,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ipv6_address_carries_the_ipv4_one() {
+    fn ipv6_address_embeds_ipv4_address() {
         let subnet: Ipv6Net = "fd12:3456:789a:1::/64".parse().unwrap();
-        let four: Ipv4Addr = "10.0.16.5".parse().unwrap();
-        let six = six(subnet, four);
-        assert_eq!(six.to_string(), "fd12:3456:789a:1::a00:1005");
-        assert_eq!(carried(subnet, six), Some(four));
-        assert_eq!(carried(subnet, "fd12:3456:789a:1:1::".parse().unwrap()), None);
-        assert_eq!(carried(subnet, "fd12::1".parse().unwrap()), None);
+        let ipv4: Ipv4Addr = "10.0.16.5".parse().unwrap();
+        let ipv6 = derive_ipv6(subnet, ipv4);
+        assert_eq!(ipv6.to_string(), "fd12:3456:789a:1::a00:1005");
+        assert_eq!(embedded_ipv4(subnet, ipv6), Some(ipv4));
+        assert_eq!(embedded_ipv4(subnet, "fd12:3456:789a:1:1::".parse().unwrap()), None);
+        assert_eq!(embedded_ipv4(subnet, "fd12::1".parse().unwrap()), None);
     }
 
     #[test]
-    fn a_route_to_all_private_addresses_of_a_kind_is_a_default_route() {
-        let is = |text: &str| is_catch_all(&text.parse().unwrap());
-        assert!(is("10.0.0.0/8") && is("172.16.0.0/12") && is("192.0.0.0/4") && is("0.0.0.0/0"));
-        assert!(!is("10.0.0.0/9") && !is("192.168.7.0/24") && !is("11.0.0.0/8"));
+    fn route_covering_private_range_is_catch_all() {
+        let catch_all = |text: &str| is_catch_all(&text.parse().unwrap());
+        assert!(
+            catch_all("10.0.0.0/8")
+                && catch_all("172.16.0.0/12")
+                && catch_all("192.0.0.0/4")
+                && catch_all("0.0.0.0/0")
+        );
+        assert!(
+            !catch_all("10.0.0.0/9") && !catch_all("192.168.7.0/24") && !catch_all("11.0.0.0/8")
+        );
     }
 
     #[test]
-    fn a_network_has_the_subnets_of_all_its_configurations() {
+    fn subnets_include_extra_subnets() {
         let network = Network {
             subnet: "10.1.0.0/24".into(),
-            more_subnets: vec!["10.2.0.0/24".into()],
+            extra_subnets: vec!["10.2.0.0/24".into()],
             ..Network::default()
         };
         assert_eq!(network.subnets().len(), 2);
         assert!(overlap(&network.subnets()[1], &"10.2.0.128/25".parse().unwrap()));
-        assert!(network.six().is_none());
+        assert!(network.ipv6_subnet().is_none());
     }
 }

@@ -8,14 +8,14 @@
 //! Templates are untrusted input that the daemon evaluates. The parser limits their size, and all templates of a task share the
 //! budget of one [`Expander`].
 
-mod fill;
+mod eval;
 mod parse;
 mod syntax;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use self::fill::Evaluation;
+use self::eval::Evaluation;
 use self::syntax::Template;
 
 /// The driver that configs and secrets name which are templates.
@@ -81,33 +81,33 @@ pub enum TemplateError {
          {hint}",
         hint = escaped(.0)
     )]
-    NotBuilt(String),
+    Unsupported(String),
     /// `{{if}}` without `{{end}}` or the other way round.
     #[error("{0}")]
     Unbalanced(&'static str),
     /// A secret or config that the service does not have.
     #[error("the service has no {0}")]
-    NotThere(String),
+    NotFound(String),
     /// Data that is no UTF-8.
     #[error("it is not UTF-8 text")]
-    NotText,
+    InvalidUtf8,
     /// The templates exceed their budget, in bytes.
     #[error("the templates of the task exceed their limit of {0} bytes of substituted values")]
     OverBudget(usize),
     /// The template exceeds a limit of the parser.
-    #[error("the template is too complex: {what} can have at most {max} tokens")]
+    #[error("the template is too complex: {scope} can have at most {max} tokens")]
     TooComplex {
         /// The part that is limited.
-        what: &'static str,
+        scope: &'static str,
         /// The limit.
         max: usize,
     },
 }
 
 /// How to write a placeholder that must not be filled in.
-fn escaped(inside: &str) -> String {
-    let quote = if inside.contains('"') { '`' } else { '"' };
-    format!("{{{{{quote}{{{{{inside}}}}}{quote}}}}}")
+fn escaped(action: &str) -> String {
+    let quote = if action.contains('"') { '`' } else { '"' };
+    format!("{{{{{quote}{{{{{action}}}}}{quote}}}}}")
 }
 
 /// Returns the data for `env`, `secret` or `config` in a templated file.
@@ -153,7 +153,7 @@ impl<'a> Expander<'a> {
 
     fn render(&self, template: &Template, lookup: Lookup<'_, '_>) -> Result<String, TemplateError> {
         let mut out = String::new();
-        Evaluation { expander: self, lookup }.render(&template.pieces, &mut out)?;
+        Evaluation { expander: self, lookup }.render(&template.segments, &mut out)?;
         Ok(out)
     }
 
@@ -172,14 +172,14 @@ pub fn check(template: &str) -> Result<(), TemplateError> {
 }
 
 /// `template` with an `x` for each placeholder, to check a name before its placeholders are filled in.
-pub fn outline(template: &str) -> Result<String, TemplateError> {
-    parse::value(template).map(|template| template.outline())
+pub fn mask_placeholders(template: &str) -> Result<String, TemplateError> {
+    parse::value(template).map(|template| template.mask_placeholders())
 }
 
 /// Whether the data of a config or secret is a valid template. Whether the service has all secrets that it names is not
 /// checked.
 pub fn check_data(data: &[u8]) -> Result<(), TemplateError> {
-    let text = std::str::from_utf8(data).map_err(|_| TemplateError::NotText)?;
+    let text = std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8)?;
     parse::file(text).map(drop)
 }
 
@@ -206,8 +206,8 @@ mod tests {
     }
 
     #[test]
-    fn every_form_is_filled_in() {
-        for (template, want) in [
+    fn expands_supported_syntax() {
+        for (template, expected) in [
             ("{{.Service.Name}}-{{ .Task.Slot }}@{{.Node.Hostname}}", "web-10@edge"),
             ("{{index .Service.Labels \"tier\"}}{{.Service.Labels.tier}}", "frontfront"),
             ("{{index .Service.Labels `none`}}{{.Service.Labels.none}}", "<no value>"),
@@ -226,19 +226,19 @@ mod tests {
             ("{{.Task.Slot | eq \"10\"}}", "true"),
             ("no } {placeholders}} {", "no } {placeholders}} {"),
         ] {
-            assert_eq!(expand(template, &context()).as_deref(), Ok(want), "{template}");
+            assert_eq!(expand(template, &context()).as_deref(), Ok(expected), "{template}");
         }
     }
 
     #[test]
-    fn only_the_value_of_a_variable_is_filled_in() {
+    fn expands_only_env_value() {
         let entry = Expander::new(&context()).env("{{.NotExpanded}}=x{{.Task.Slot}}");
         assert_eq!(entry.unwrap(), "{{.NotExpanded}}=x10");
     }
 
     #[test]
-    fn what_does_not_exist_is_refused_with_the_way_to_write_it() {
-        for (template, want) in [
+    fn errors_suggest_escaped_form() {
+        for (template, expected) in [
             ("{{ .Extension }}", "write {{\"{{.Extension}}\"}}"),
             ("{{env \"X\"}}", "write {{`{{env \"X\"}}`}}"),
             ("{{if .Node.ID}}{{.Nope}}{{end}}", "unknown placeholder {{.Nope}}"),
@@ -252,7 +252,7 @@ mod tests {
             ("x{{end}}", "no {{if}}"),
         ] {
             let error = check(template).unwrap_err().to_string();
-            assert!(error.contains(want), "{template}: {error}");
+            assert!(error.contains(expected), "{template}: {error}");
         }
         let deep = format!("{}{}{}", "{{if not ", "(".repeat(100_000), "}}");
         assert!(check(&deep).is_err());
@@ -260,25 +260,25 @@ mod tests {
     }
 
     #[test]
-    fn files_may_ask_for_more() {
-        let look_up = |source, name: &str| {
-            let known = [(Source::Env, "X"), (Source::Secret, "key")].contains(&(source, name));
-            known.then_some(&b"there"[..])
+    fn file_templates_support_lookups() {
+        let lookup = |source, name: &str| {
+            let exists = [(Source::Env, "X"), (Source::Secret, "key")].contains(&(source, name));
+            exists.then_some(&b"there"[..])
         };
-        let filled = |template: &str| Expander::new(&context()).file(template, &look_up);
-        assert_eq!(filled("x={{env \"X\"}}{{env \"NOPE\"}}").as_deref(), Ok("x=there"));
-        assert_eq!(filled("{{secret \"key\"}} {{.Task.Slot}}").as_deref(), Ok("there 10"));
-        let missing = filled("{{config \"key\"}}").unwrap_err().to_string();
+        let expand_file = |template: &str| Expander::new(&context()).file(template, &lookup);
+        assert_eq!(expand_file("x={{env \"X\"}}{{env \"NOPE\"}}").as_deref(), Ok("x=there"));
+        assert_eq!(expand_file("{{secret \"key\"}} {{.Task.Slot}}").as_deref(), Ok("there 10"));
+        let missing = expand_file("{{config \"key\"}}").unwrap_err().to_string();
         assert_eq!(missing, "the service has no config with the target \"key\"");
         assert!(check_data(b"{{config \"key\"}}{{.Nope}}").is_err());
     }
 
     #[test]
-    fn lookups_are_charged_even_if_they_print_nothing() {
+    fn lookups_without_output_are_charged() {
         let long = vec![b'x'; 1 << 20];
-        let look_up = |_, _: &str| Some(long.as_slice());
+        let lookup = |_, _: &str| Some(long.as_slice());
         for action in ["{{env \"X\"}}", "{{if secret \"s\"}}{{end}}"] {
-            let error = Expander::new(&context()).file(&action.repeat(5), &look_up).unwrap_err();
+            let error = Expander::new(&context()).file(&action.repeat(5), &lookup).unwrap_err();
             assert_eq!(error, TemplateError::OverBudget(TASK_BUDGET), "{action}");
         }
     }
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn all_templates_of_a_task_share_one_budget() {
+    fn task_templates_share_one_budget() {
         let context = with_large_label();
         for entry in [
             "A={{.Service.Labels.a}}",
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outline_has_a_letter_for_each_placeholder() {
-        assert_eq!(outline("data-{{.Task.Slot}}").as_deref(), Ok("data-x"));
+    fn masks_each_placeholder() {
+        assert_eq!(mask_placeholders("data-{{.Task.Slot}}").as_deref(), Ok("data-x"));
     }
 }

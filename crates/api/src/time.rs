@@ -17,7 +17,7 @@ pub fn to_nanos(time: &Timestamp) -> i64 {
 }
 
 /// A wall-clock time as nanoseconds since the epoch; times before it are 0.
-pub fn nanos_of(time: SystemTime) -> i64 {
+pub fn unix_nanos(time: SystemTime) -> i64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     nanos(since)
 }
@@ -29,7 +29,7 @@ pub fn nanos(duration: Duration) -> i64 {
 
 /// A wall-clock time as a timestamp.
 pub fn timestamp(time: SystemTime) -> Timestamp {
-    from_nanos(nanos_of(time))
+    from_nanos(unix_nanos(time))
 }
 
 /// A protobuf duration as a standard one; negative ones are zero.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nanoseconds_survive_the_round_trip() {
+    fn nanoseconds_round_trip() {
         for nanos in [0, 1, -1, 1_500_000_000, 1_763_000_000_123_456_789] {
             assert_eq!(to_nanos(&from_nanos(nanos)), nanos);
         }

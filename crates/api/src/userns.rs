@@ -4,7 +4,7 @@
 use crate::{TaskSpec, Userns};
 
 /// Words that users write for each choice.
-const WORDS: &[(&str, Userns)] = &[
+const MODE_NAMES: &[(&str, Userns)] = &[
     ("host", Userns::Host),
     ("private", Userns::Private),
     ("auto", Userns::Auto),
@@ -12,10 +12,10 @@ const WORDS: &[(&str, Userns)] = &[
 ];
 
 /// Number of user ids in a container's own namespace: 0 to 65,535.
-const IDS: u32 = 1 << 16;
+const ID_COUNT: u32 = 1 << 16;
 
 /// Capabilities for things that only the host has. They have no effect in a user namespace.
-const OF_HOST: &[&str] = &[
+const HOST_ONLY_CAPABILITIES: &[&str] = &[
     "ALL",
     "AUDIT_CONTROL",
     "AUDIT_READ",
@@ -44,51 +44,55 @@ pub struct UnknownUserns(String);
 
 /// Reads `host`, `private`, `auto`, or `default` for what the cluster's settings say.
 pub fn parse(text: &str) -> Result<Userns, UnknownUserns> {
-    let found = WORDS.iter().find(|(word, _)| *word == text);
-    found.map(|(_, userns)| *userns).ok_or_else(|| UnknownUserns(text.to_owned()))
+    let entry = MODE_NAMES.iter().find(|(name, _)| *name == text);
+    entry.map(|(_, userns)| *userns).ok_or_else(|| UnknownUserns(text.to_owned()))
 }
 
 /// The word for it.
-pub fn word(userns: Userns) -> &'static str {
-    WORDS.iter().find(|(_, known)| *known == userns).map_or("", |(word, _)| word)
+pub fn as_str(userns: Userns) -> &'static str {
+    MODE_NAMES.iter().find(|(_, mode)| *mode == userns).map_or("", |(name, _)| name)
 }
 
 /// The user namespace of a new task, if the cluster's default is `default`.
-pub fn decide(spec: &TaskSpec, default: Userns) -> Userns {
-    let asked = spec.container.as_ref().map_or(Userns::Default, |container| container.userns());
-    match if asked == Userns::Default { default } else { asked } {
+pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
+    let requested = spec.container.as_ref().map_or(Userns::Default, |container| container.userns());
+    match if requested == Userns::Default { default } else { requested } {
         Userns::Default => Userns::Host,
-        Userns::Auto if obstacle(spec).is_some() || can_mount(spec) => Userns::Host,
-        decided => decided,
+        Userns::Auto if incompatibility(spec).is_some() || can_mount(spec) => Userns::Host,
+        mode => mode,
     }
 }
 
 /// Why a container of this spec cannot have a user namespace on any node.
-pub fn obstacle(spec: &TaskSpec) -> Option<String> {
+pub fn incompatibility(spec: &TaskSpec) -> Option<String> {
     let container = spec.container.as_ref()?;
     if spec.networks.iter().any(|network| network.target == "host") {
         return Some("the host's network belongs to the host's users".to_owned());
     }
-    if let Some(asked) = container.asked_of_host().first() {
-        return Some(format!("{asked} is for the host's users only"));
+    if let Some(option) = container.host_access_options().first() {
+        return Some(format!("{option} is for the host's users only"));
     }
-    if let Some(name) = container.cap_add.iter().find(|name| OF_HOST.contains(&bare(name).as_str()))
+    if let Some(name) = container
+        .cap_add
+        .iter()
+        .find(|name| HOST_ONLY_CAPABILITIES.contains(&normalize_capability(name).as_str()))
     {
         return Some(format!("capability {name} is for the host's users only"));
     }
     let ids = container.user.split(':').chain(container.groups.iter().map(String::as_str));
-    let high = ids.filter_map(|id| id.parse::<u32>().ok()).find(|id| *id >= IDS)?;
-    Some(format!("user or group {high} is not in 0 to {}", IDS - 1))
+    let id = ids.filter_map(|id| id.parse::<u32>().ok()).find(|id| *id >= ID_COUNT)?;
+    Some(format!("user or group {id} is not in 0 to {}", ID_COUNT - 1))
 }
 
 /// Whether the container may mount file systems. In a user namespace the kernel allows few of them.
 fn can_mount(spec: &TaskSpec) -> bool {
     let container = spec.container.as_ref();
-    container.is_some_and(|c| c.cap_add.iter().any(|name| bare(name) == "SYS_ADMIN"))
+    container
+        .is_some_and(|c| c.cap_add.iter().any(|name| normalize_capability(name) == "SYS_ADMIN"))
 }
 
 /// The name of a capability as the kernel has it, without `CAP_`.
-pub fn bare(capability: &str) -> String {
+pub fn normalize_capability(capability: &str) -> String {
     let name = capability.to_ascii_uppercase();
     name.strip_prefix("CAP_").map_or(name.clone(), str::to_owned)
 }
@@ -105,17 +109,17 @@ mod tests {
     }
 
     #[test]
-    fn a_service_decides_before_the_cluster_and_an_old_cluster_keeps_the_hosts_users() {
-        let silent = spec(Userns::Default, |_| {});
-        assert_eq!(decide(&silent, Userns::Default), Userns::Host);
-        assert_eq!(decide(&silent, Userns::Auto), Userns::Auto);
-        assert_eq!(decide(&spec(Userns::Host, |_| {}), Userns::Private), Userns::Host);
-        assert_eq!(decide(&spec(Userns::Private, |_| {}), Userns::Host), Userns::Private);
+    fn service_overrides_cluster_and_default_is_host() {
+        let unset = spec(Userns::Default, |_| {});
+        assert_eq!(resolve(&unset, Userns::Default), Userns::Host);
+        assert_eq!(resolve(&unset, Userns::Auto), Userns::Auto);
+        assert_eq!(resolve(&spec(Userns::Host, |_| {}), Userns::Private), Userns::Host);
+        assert_eq!(resolve(&spec(Userns::Private, |_| {}), Userns::Host), Userns::Private);
     }
 
     #[test]
-    fn auto_leaves_the_hosts_users_to_who_needs_them() {
-        let auto = |edit: fn(&mut ContainerSpec)| decide(&spec(Userns::Auto, edit), Userns::Host);
+    fn auto_falls_back_to_host_when_required() {
+        let auto = |edit: fn(&mut ContainerSpec)| resolve(&spec(Userns::Auto, edit), Userns::Host);
         assert_eq!(auto(|c| c.cap_add = vec!["CAP_NET_ADMIN".into()]), Userns::Auto);
         assert_eq!(auto(|c| c.cap_add = vec!["sys_time".into()]), Userns::Host);
         assert_eq!(auto(|c| c.cap_add = vec!["CAP_SYS_ADMIN".into()]), Userns::Host);
@@ -124,17 +128,17 @@ mod tests {
         let mut on_host = spec(Userns::Auto, |_| {});
         on_host.networks =
             vec![NetworkAttachmentConfig { target: "host".into(), ..Default::default() }];
-        assert_eq!(decide(&on_host, Userns::Host), Userns::Host);
+        assert_eq!(resolve(&on_host, Userns::Host), Userns::Host);
     }
 
     #[test]
-    fn words_are_read_as_they_are_written() {
-        for (text, userns) in WORDS {
+    fn mode_names_round_trip() {
+        for (text, userns) in MODE_NAMES {
             assert_eq!(parse(text).unwrap(), *userns);
-            assert_eq!(word(*userns), *text);
+            assert_eq!(as_str(*userns), *text);
         }
         let error = parse("keep-id").unwrap_err().to_string();
-        let wanted = "want host, private, auto or default";
-        assert_eq!(error, format!("invalid user namespace \"keep-id\": {wanted}"));
+        let expected = "want host, private, auto or default";
+        assert_eq!(error, format!("invalid user namespace \"keep-id\": {expected}"));
     }
 }

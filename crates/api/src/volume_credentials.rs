@@ -33,7 +33,7 @@ fn is_public(key: &str, value: &str) -> bool {
         let (name, value) = option.trim().split_once('=').unwrap_or((option.trim(), ""));
         let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || ".:-%[]".contains(c));
         name.is_empty() && value.is_empty()
-            || is_plain && PUBLIC_OPTIONS.split(' ').any(|known| known == name)
+            || is_plain && PUBLIC_OPTIONS.split(' ').any(|public| public == name)
     };
     match key {
         "type" => true,
@@ -110,8 +110,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_values_that_are_known_to_be_harmless_are_shown() {
-        for (key, value, is_shown) in [
+    fn redacts_all_but_known_public_values() {
+        for (key, value, is_visible) in [
             ("o", "addr=10.0.0.9,rw, nfsvers=4.1", true),
             ("o", "size=1m,uid=1000", true),
             ("o", "", true),
@@ -128,7 +128,7 @@ mod tests {
         ] {
             let mut options = [(key.to_owned(), value.to_owned())].into();
             redact_options(&mut options);
-            assert_eq!(options[key], if is_shown { value } else { REDACTED }, "{key}={value}");
+            assert_eq!(options[key], if is_visible { value } else { REDACTED }, "{key}={value}");
         }
     }
 }

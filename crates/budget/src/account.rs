@@ -65,7 +65,7 @@ impl Budgets {
     }
 
     /// Runs all work on one runtime, for tests.
-    pub fn on(runtime: Handle) -> Self {
+    pub fn with_runtime(runtime: Handle) -> Self {
         Self::with_handles(Handles::single(runtime))
     }
 
@@ -176,8 +176,8 @@ impl Account {
     pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         self.check_unread_responses()?;
         self.state.response_bytes.fetch_add(bytes, Relaxed);
-        let own = self.state.response_bytes.clone();
-        Ok(Reservation { _account: self.clone(), own, shared: None, amount: bytes })
+        let per_caller = self.state.response_bytes.clone();
+        Ok(Reservation { _account: self.clone(), per_caller, shared: None, amount: bytes })
     }
 
     fn check_unread_responses(&self) -> Result<(), Exceeded> {
@@ -202,11 +202,11 @@ impl Account {
             Tier::Visitor => Some(counter(&self.budgets.0.visitors).clone()),
             _ => None,
         };
-        let own = counter(&self.state.usage).clone();
+        let per_caller = counter(&self.state.usage).clone();
         let add = |counter: &Counter| counter.fetch_add(amount, Relaxed).saturating_add(amount);
-        let (used, used_by_all) = (add(&own), shared.as_ref().map_or(0, add));
+        let (used, used_by_all) = (add(&per_caller), shared.as_ref().map_or(0, add));
         // Dropping it undoes the additions.
-        let reservation = Reservation { _account: self.clone(), own, shared, amount };
+        let reservation = Reservation { _account: self.clone(), per_caller, shared, amount };
         let max = if used_by_all > shared_limit.total { shared_limit.guaranteed } else { max };
         if used <= max { Ok(reservation) } else { Err(max) }
     }
@@ -224,8 +224,8 @@ impl Account {
     }
 
     /// Returns how long the caller's tasks must pause to stay within the CPU budget.
-    pub(crate) fn pause(&self) -> Option<Duration> {
-        self.state.cpu.as_ref()?.lock().pause(Instant::now())
+    pub(crate) fn throttle_delay(&self) -> Option<Duration> {
+        self.state.cpu.as_ref()?.lock().throttle_delay(Instant::now())
     }
 
     /// Returns the semaphore that limits runnable tasks; `None` if CPU time is not limited.
@@ -245,7 +245,7 @@ impl fmt::Debug for Account {
 pub struct Reservation {
     /// Keeps the account in the table.
     _account: Account,
-    own: Counter,
+    per_caller: Counter,
     shared: Option<Counter>,
     amount: usize,
 }
@@ -259,7 +259,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.own.fetch_sub(self.amount, Relaxed);
+        self.per_caller.fetch_sub(self.amount, Relaxed);
         if let Some(shared) = &self.shared {
             shared.fetch_sub(self.amount, Relaxed);
         }

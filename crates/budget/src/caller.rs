@@ -53,7 +53,7 @@ impl Caller {
     /// so the result includes the manager.
     pub fn from_header(value: &HeaderValue, node_id: &str) -> Option<Self> {
         let (tier, name) = value.to_str().ok()?.split_once(' ')?;
-        let tier = Tier::ALL.into_iter().find(|known| known.name() == tier)?;
+        let tier = Tier::ALL.into_iter().find(|candidate| candidate.name() == tier)?;
         Some(Self::new(tier, format!("{name} via node {node_id}")))
     }
 }
@@ -69,14 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ipv6_network_is_one_origin() {
+    fn ipv6_prefix_is_one_origin() {
         let origin = |text: &str| origin(text.parse().unwrap()).to_string();
         assert_eq!(origin("2001:db8:1:2:3:4:5:6"), "2001:db8:1:2::");
         assert_eq!(origin("::ffff:10.0.0.7"), "10.0.0.7");
     }
 
     #[test]
-    fn a_forwarded_caller_keeps_its_tier() {
+    fn forwarded_caller_preserves_tier() {
         for tier in Tier::ALL {
             let mut headers = HeaderMap::new();
             Caller::new(tier, "client ci").write_header(&mut headers);

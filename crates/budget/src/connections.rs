@@ -16,7 +16,7 @@ use crate::exceeded::{Rejections, Resource};
 /// Hands out permits. Clones share them.
 #[derive(Clone)]
 pub struct ConnectionLimit<K> {
-    held: Arc<Mutex<Held<K>>>,
+    active: Arc<Mutex<ActivePermits<K>>>,
     max: usize,
     max_per_key: usize,
     /// Label of this limit in the metric.
@@ -25,9 +25,9 @@ pub struct ConnectionLimit<K> {
 }
 
 /// The permits in use.
-struct Held<K> {
+struct ActivePermits<K> {
     count: usize,
-    next_number: u64,
+    next_id: u64,
     /// Numbers increase, so each map is ordered from the oldest connection.
     by_key: HashMap<K, BTreeMap<u64, Activity>>,
 }
@@ -43,13 +43,13 @@ pub struct Activity {
 
 impl Activity {
     /// Notes a request: from now on the connection keeps its permit, until it is idle again.
-    pub fn note_request(&self) {
+    pub fn mark_busy(&self) {
         self.has_requested.store(true, Ordering::Relaxed);
         self.is_busy.store(true, Ordering::Relaxed);
     }
 
     /// Marks the connection as idle.
-    pub fn note_answered(&self) {
+    pub fn mark_idle(&self) {
         self.is_busy.store(false, Ordering::Relaxed);
     }
 
@@ -70,18 +70,18 @@ impl Activity {
 
 /// Allows one connection. Free again when dropped.
 pub struct Permit<K: Hash + Eq> {
-    held: Arc<Mutex<Held<K>>>,
+    active: Arc<Mutex<ActivePermits<K>>>,
     key: K,
-    number: u64,
+    id: u64,
     /// State of the connection.
     pub activity: Activity,
 }
 
 impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     pub(crate) fn new(max: usize, max_per_key: usize) -> Self {
-        let held = Held { count: 0, next_number: 0, by_key: HashMap::new() };
+        let active = ActivePermits { count: 0, next_id: 0, by_key: HashMap::new() };
         Self {
-            held: Arc::new(Mutex::new(held)),
+            active: Arc::new(Mutex::new(active)),
             max,
             max_per_key,
             class: "",
@@ -101,33 +101,33 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
 
     /// Like [`ConnectionLimit::acquire`], with another limit for this key.
     pub fn acquire_up_to(&self, key: K, max_per_key: usize) -> Option<Permit<K>> {
-        let mut held = self.held.lock();
-        if held.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
+        let mut active = self.active.lock();
+        if active.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
             self.rejections.count(self.class, Resource::Connections);
-            held.evict_oldest(&key, Activity::is_idle)?;
-        } else if held.count >= self.max {
+            active.evict_oldest(&key, Activity::is_idle)?;
+        } else if active.count >= self.max {
             self.rejections.count(self.class, Resource::Connections);
-            let largest = held.largest_with_idle()?;
-            held.evict_oldest(&largest, Activity::is_idle)?;
+            let largest = active.largest_with_idle()?;
+            active.evict_oldest(&largest, Activity::is_idle)?;
         }
-        Some(self.permit(&mut held, key))
+        Some(self.permit(&mut active, key))
     }
 
     /// For unauthenticated callers, which can make their connections look busy. When all permits are held, the key with the most
     /// connections loses its oldest, busy or not. A key with a single connection is therefore evicted last.
     pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
-        let mut held = self.held.lock();
-        let own = held.by_key.get(&key).map_or(0, BTreeMap::len);
-        if held.count < self.max || own >= self.max_per_key {
-            drop(held);
+        let mut active = self.active.lock();
+        let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
+        if active.count < self.max || key_count >= self.max_per_key {
+            drop(active);
             return self.acquire(key);
         }
         self.rejections.count(self.class, Resource::Connections);
-        let by_size = held.by_key.iter();
+        let by_size = active.by_key.iter();
         let largest = by_size.max_by_key(|(_, all)| (all.len(), Reverse(all.keys().next())));
         let largest = largest?.0.clone();
-        held.evict_oldest(&largest, |_| true)?;
-        Some(self.permit(&mut held, key))
+        active.evict_oldest(&largest, |_| true)?;
+        Some(self.permit(&mut active, key))
     }
 
     /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all permits are held by busy connections, the key
@@ -136,35 +136,35 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
         }
-        let mut held = self.held.lock();
-        let own = held.by_key.get(&key).map_or(0, BTreeMap::len);
-        let (largest, connections) = held.by_key.iter().max_by_key(|(_, all)| all.len())?;
-        let largest = (connections.len() > own + 1).then(|| largest.clone())?;
-        held.evict_oldest(&largest, |_| true)?;
-        Some(self.permit(&mut held, key))
+        let mut active = self.active.lock();
+        let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
+        let (largest, connections) = active.by_key.iter().max_by_key(|(_, all)| all.len())?;
+        let largest = (connections.len() > key_count + 1).then(|| largest.clone())?;
+        active.evict_oldest(&largest, |_| true)?;
+        Some(self.permit(&mut active, key))
     }
 
     /// Returns a permit in any case: if no other way is left, that of the key's oldest connection, even if it is busy.
-    pub fn seize(&self, key: K) -> Permit<K> {
+    pub fn force_acquire(&self, key: K) -> Permit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return permit;
         }
-        let mut held = self.held.lock();
+        let mut active = self.active.lock();
         // If the key has no connection, the limit is briefly exceeded by one.
-        let _ = held.evict_oldest(&key, |_| true);
-        self.permit(&mut held, key)
+        let _ = active.evict_oldest(&key, |_| true);
+        self.permit(&mut active, key)
     }
 
-    fn permit(&self, held: &mut Held<K>, key: K) -> Permit<K> {
-        let (number, activity) = (held.next_number, Activity::default());
-        held.next_number += 1;
-        held.count += 1;
-        held.by_key.entry(key.clone()).or_default().insert(number, activity.clone());
-        Permit { held: Arc::clone(&self.held), key, number, activity }
+    fn permit(&self, active: &mut ActivePermits<K>, key: K) -> Permit<K> {
+        let (id, activity) = (active.next_id, Activity::default());
+        active.next_id += 1;
+        active.count += 1;
+        active.by_key.entry(key.clone()).or_default().insert(id, activity.clone());
+        Permit { active: Arc::clone(&self.active), key, id, activity }
     }
 }
 
-impl<K: Hash + Eq + Clone> Held<K> {
+impl<K: Hash + Eq + Clone> ActivePermits<K> {
     /// The key with the most connections, among the keys with an idle one.
     fn largest_with_idle(&self) -> Option<K> {
         let has_idle = |all: &BTreeMap<u64, Activity>| all.values().any(Activity::is_idle);
@@ -177,21 +177,21 @@ impl<K: Hash + Eq + Clone> Held<K> {
     }
 
     /// Returns `None` if no connection of `key` may go.
-    fn evict_oldest(&mut self, key: &K, may_go: impl Fn(&Activity) -> bool) -> Option<()> {
+    fn evict_oldest(&mut self, key: &K, can_evict: impl Fn(&Activity) -> bool) -> Option<()> {
         let mut connections = self.by_key.get(key)?.iter();
-        let (number, activity) = connections.find(|(_, activity)| may_go(activity))?;
+        let (id, activity) = connections.find(|(_, activity)| can_evict(activity))?;
         activity.evicted.cancel();
-        let number = *number;
-        self.release(key, number);
+        let id = *id;
+        self.release(key, id);
         Some(())
     }
 }
 
-impl<K: Hash + Eq> Held<K> {
+impl<K: Hash + Eq> ActivePermits<K> {
     /// Has no effect on an evicted connection: its permit belongs to another one.
-    fn release(&mut self, key: &K, number: u64) {
+    fn release(&mut self, key: &K, id: u64) {
         let Some(connections) = self.by_key.get_mut(key) else { return };
-        if connections.remove(&number).is_some() {
+        if connections.remove(&id).is_some() {
             self.count -= 1;
         }
         if connections.is_empty() {
@@ -202,7 +202,7 @@ impl<K: Hash + Eq> Held<K> {
 
 impl<K: Hash + Eq> Drop for Permit<K> {
     fn drop(&mut self) {
-        self.held.lock().release(&self.key, self.number);
+        self.active.lock().release(&self.key, self.id);
     }
 }
 
@@ -210,76 +210,76 @@ impl<K: Hash + Eq> Drop for Permit<K> {
 mod tests {
     use super::*;
 
-    fn stays<K: Hash + Eq>(permit: &Permit<K>) -> bool {
+    fn is_retained<K: Hash + Eq>(permit: &Permit<K>) -> bool {
         !permit.activity.evicted.is_cancelled()
     }
 
     #[test]
-    fn a_few_addresses_with_idle_connections_lock_nobody_out() {
+    fn idle_flood_does_not_block_new_addresses() {
         let limit = ConnectionLimit::new(4, 2);
         let flood: Vec<_> = ["a", "a", "b", "b"].map(|key| limit.acquire(key).unwrap()).into();
-        let newcomers = ["c", "d"].map(|key| limit.acquire(key).unwrap());
-        assert!(newcomers.iter().all(stays));
-        let left: Vec<bool> = flood.iter().map(stays).collect();
-        assert_eq!(left, [false, true, false, true], "each gave up its oldest");
+        let new_peers = ["c", "d"].map(|key| limit.acquire(key).unwrap());
+        assert!(new_peers.iter().all(is_retained));
+        let retained: Vec<bool> = flood.iter().map(is_retained).collect();
+        assert_eq!(retained, [false, true, false, true], "each gave up its oldest");
         drop(flood);
         let _free = ["e", "f"].map(|key| limit.acquire(key).unwrap());
-        assert!(newcomers.iter().all(stays), "a dropped permit is free again, once");
+        assert!(new_peers.iter().all(is_retained), "a dropped permit is free again, once");
     }
 
     #[test]
-    fn keys_that_hold_all_permits_together_leave_another_one_its_share() {
+    fn new_key_gets_fair_share_when_all_busy() {
         let limit = ConnectionLimit::new(6, 3);
         let busy = |key| {
             let permit = limit.acquire_share(key)?;
-            permit.activity.note_request();
+            permit.activity.mark_busy();
             Some(permit)
         };
         let viewers = ["a", "a", "a", "b", "b", "b"].map(|key| busy(key).unwrap());
         assert!(busy("a").is_none());
         let admin = ["c", "c"].map(|key| busy(key).unwrap());
-        assert_eq!(viewers.each_ref().map(stays), [false, true, true, false, true, true]);
+        assert_eq!(viewers.each_ref().map(is_retained), [false, true, true, false, true, true]);
         assert!(["a", "b", "c"].into_iter().all(|key| busy(key).is_none()), "each has two");
-        assert!(admin.iter().all(stays));
+        assert!(admin.iter().all(is_retained));
     }
 
     #[test]
-    fn busy_unauthenticated_connections_do_not_evict_a_new_address() {
+    fn busy_unauthenticated_flood_does_not_evict_new_address() {
         let limit = ConnectionLimit::new(4, 3);
         let busy = |key| {
             let permit = limit.acquire_unauthenticated(key).unwrap();
-            permit.activity.note_request();
+            permit.activity.mark_busy();
             permit
         };
         let _flood = ["a", "a", "b", "b"].map(busy);
         let joiner = limit.acquire_unauthenticated("joiner").unwrap();
         let _more = ["a", "b", "a", "b", "a", "b"].map(busy);
-        assert!(stays(&joiner));
+        assert!(is_retained(&joiner));
         assert_eq!(limit.rejections.read(), [("", Resource::Connections, 7)]);
     }
 
     #[test]
-    fn who_seizes_a_permit_always_has_one_and_the_oldest_connection_ends() {
+    fn force_acquire_evicts_oldest_busy_connection() {
         let limit = ConnectionLimit::new(2, 2);
-        let busy = [(); 2].map(|()| limit.seize("root"));
-        busy.iter().for_each(|permit| permit.activity.note_request());
+        let busy = [(); 2].map(|()| limit.force_acquire("root"));
+        busy.iter().for_each(|permit| permit.activity.mark_busy());
         assert!(limit.acquire("root").is_none());
-        let third = limit.seize("root");
-        assert_eq!([&busy[0], &busy[1], &third].map(stays), [false, true, true]);
+        let third = limit.force_acquire("root");
+        assert_eq!([&busy[0], &busy[1], &third].map(is_retained), [false, true, true]);
     }
 
     #[test]
-    fn a_key_at_its_limit_gives_up_its_own_idle_connections_and_none_that_has_requested() {
+    fn key_at_limit_evicts_only_its_idle_connections() {
         let limit = ConnectionLimit::new(4, 2);
         let other = limit.acquire("b").unwrap();
         let [first, second] = ["a", "a"].map(|key| limit.acquire(key).unwrap());
-        first.activity.note_request();
+        first.activity.mark_busy();
         let third = limit.acquire("a").unwrap();
-        assert_eq!([&first, &second, &third, &other].map(stays), [true, false, true, true]);
-        third.activity.note_request();
+        assert_eq!([&first, &second, &third, &other].map(is_retained), [true, false, true, true]);
+        third.activity.mark_busy();
         assert!(limit.acquire("a").is_none());
         assert!(limit.acquire("c").is_some());
-        first.activity.note_answered();
-        assert!(limit.acquire("a").is_some() && !stays(&first), "it was idle");
+        first.activity.mark_idle();
+        assert!(limit.acquire("a").is_some() && !is_retained(&first), "it was idle");
     }
 }

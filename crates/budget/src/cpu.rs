@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// Debt at which throttling starts, in seconds. Rejections start earlier, so the caller sees the error promptly.
 const THROTTLE_DEBT: f64 = 0.25;
 /// Longest pause before one poll, in seconds: a throttled connection must still answer keepalive pings.
-const MAX_PAUSE: f64 = 1.0;
+const MAX_THROTTLE_DELAY: f64 = 1.0;
 
 /// The CPU time of one caller. All amounts are seconds.
 #[derive(Debug)]
@@ -47,9 +47,10 @@ impl CpuBucket {
     }
 
     /// Returns how long work in progress must pause, if at all.
-    pub fn pause(&self, now: Instant) -> Option<Duration> {
+    pub fn throttle_delay(&self, now: Instant) -> Option<Duration> {
         let excess = -self.balance(now) - THROTTLE_DEBT;
-        (excess > 0.0).then(|| Duration::from_secs_f64((excess / self.rate).min(MAX_PAUSE)))
+        (excess > 0.0)
+            .then(|| Duration::from_secs_f64((excess / self.rate).min(MAX_THROTTLE_DELAY)))
     }
 }
 
@@ -58,18 +59,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_rejects_first_then_throttles_and_refills_at_its_rate() {
+    fn bucket_rejects_then_throttles_then_refills() {
         let (start, millis) = (Instant::now(), Duration::from_millis);
         let mut bucket = CpuBucket::new(50, millis(2000), start);
         bucket.charge(millis(2000), start);
         assert!(!bucket.is_empty(start));
         bucket.charge(millis(125), start);
-        assert!(bucket.is_empty(start) && bucket.pause(start).is_none());
+        assert!(bucket.is_empty(start) && bucket.throttle_delay(start).is_none());
         bucket.charge(millis(375), start);
-        assert_eq!(bucket.pause(start), Some(millis(500)));
+        assert_eq!(bucket.throttle_delay(start), Some(millis(500)));
         assert!(bucket.is_empty(start + millis(999)) && !bucket.is_empty(start + millis(1000)));
         bucket.charge(millis(3_600_000), start);
-        assert_eq!(bucket.pause(start), Some(millis(1000)));
+        assert_eq!(bucket.throttle_delay(start), Some(millis(1000)));
         assert!(bucket.is_full(start + millis(8000)), "debt is limited to one burst");
     }
 }

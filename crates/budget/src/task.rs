@@ -94,8 +94,8 @@ impl Account {
         loop {
             // The semaphore is never closed.
             let slot = slots.acquire().await;
-            match self.pause() {
-                Some(pause) => tokio::time::sleep(pause).await,
+            match self.throttle_delay() {
+                Some(delay) => tokio::time::sleep(delay).await,
                 None => suspend(true).await,
             }
             let polled = poll_fn(|cx| Poll::Ready(self.enter(|| future.as_mut().poll(cx)))).await;

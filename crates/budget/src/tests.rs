@@ -19,7 +19,7 @@ fn account(budgets: &Budgets, tier: Tier, name: &str) -> Account {
 }
 
 fn budgets() -> Budgets {
-    Budgets::on(Handle::current())
+    Budgets::with_runtime(Handle::current())
 }
 
 /// The prefix of a gRPC message of `length` bytes.
@@ -32,10 +32,10 @@ fn send(
     account: &Account,
     protocol: Protocol,
     chunks: Vec<Vec<u8>>,
-    ends: bool,
+    complete: bool,
 ) -> JoinHandle<Result<(), Resource>> {
     let frames = stream::iter(chunks).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk.into())));
-    let body = StreamBody::new(frames.chain(stream::pending().take(usize::from(!ends))));
+    let body = StreamBody::new(frames.chain(stream::pending().take(usize::from(!complete))));
     let served = account.clone().serve(protocol, Request::new(body), |request| async move {
         let mut body = request.into_body();
         while body.frame().await.is_some_and(|frame| frame.is_ok()) {}
@@ -51,14 +51,14 @@ async fn respond(account: &Account, size: usize) -> Result<ResponseBody<Full<Byt
 }
 
 #[tokio::test]
-async fn a_request_counts_until_its_response_is_dropped_and_only_for_its_caller() {
+async fn request_counts_per_caller_until_response_is_dropped() {
     let budgets = budgets();
     let (viewer, mut open) = (account(&budgets, Tier::ReadOnly, "client eve"), Vec::new());
     for _ in 0..viewer.limits().requests {
         open.push(respond(&viewer, 1).await.unwrap());
     }
-    let again = account(&budgets, Tier::ReadOnly, "client eve");
-    let status = Status::from(respond(&again, 1).await.err().unwrap());
+    let reconnected = account(&budgets, Tier::ReadOnly, "client eve");
+    let status = Status::from(respond(&reconnected, 1).await.err().unwrap());
     assert_eq!(status.message(), "client eve exceeded its budget: at most 256 concurrent requests");
     assert!(is_exceeded(&status) && !is_exceeded(&Status::resource_exhausted("disk full")));
     assert!(respond(&account(&budgets, Tier::ReadOnly, "client ann"), 1).await.is_ok());
@@ -86,7 +86,7 @@ async fn anonymous_bodies_are_limited_in_size_total_and_time() {
 }
 
 #[tokio::test]
-async fn long_streams_and_uploads_fit_in_a_budget() {
+async fn long_streams_and_uploads_fit_budget() {
     let budgets = budgets();
     let viewer = account(&budgets, Tier::ReadOnly, "v");
     let message = [prefix(200_000), vec![1; 200_000]].concat();
@@ -99,7 +99,7 @@ async fn long_streams_and_uploads_fit_in_a_budget() {
 }
 
 #[tokio::test]
-async fn many_addresses_share_a_cap_that_still_admits_a_join() {
+async fn shared_anonymous_cap_still_admits_join() {
     let budgets = budgets();
     let peers: Vec<_> =
         (0..100).map(|n| account(&budgets, Tier::Anonymous, &n.to_string())).collect();
@@ -118,22 +118,22 @@ async fn unread_responses_count_until_they_are_read() {
     let size = viewer.limits().response_bytes + 1;
     let mut first = respond(&viewer, size).await.unwrap();
     let mut second = respond(&viewer, size).await.unwrap();
-    let piece = first.frame().await.unwrap().unwrap().into_data().unwrap();
+    let chunk = first.frame().await.unwrap().unwrap().into_data().unwrap();
     let trailers = second.frame().await.unwrap().unwrap().into_trailers().unwrap();
     assert!(is_exceeded(&Status::from_header_map(&trailers).unwrap()));
     assert_eq!(respond(&viewer, 1).await.err().unwrap().resource, Resource::ResponseBytes);
-    assert_eq!(piece.len() + first.collect().await.unwrap().to_bytes().len(), size);
+    assert_eq!(chunk.len() + first.collect().await.unwrap().to_bytes().len(), size);
     assert!(respond(&viewer, 1).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn cpu_time_is_charged_to_the_innermost_caller_and_survives_reconnecting() {
+async fn cpu_charge_hits_innermost_caller_and_survives_reconnect() {
     let budgets = budgets();
     let [outer, inner] = ["outer", "inner"].map(|name| account(&budgets, Tier::ReadOnly, name));
     inner.charge(inner.limits().cpu_burst);
     outer.charge(outer.limits().cpu_burst - Duration::from_millis(100));
     outer.enter(|| {
-        while inner.pause().is_none() {
+        while inner.throttle_delay().is_none() {
             inner.enter(|| (0..1_000_000_u64).map(std::hint::black_box).sum::<u64>());
         }
         assert_eq!(current().unwrap().caller().name, "outer");
@@ -149,7 +149,7 @@ async fn cpu_time_is_charged_to_the_innermost_caller_and_survives_reconnecting()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_over_its_cpu_budget_is_throttled_but_not_rejected() {
+async fn worker_over_cpu_budget_is_throttled_not_rejected() {
     let worker = account(&budgets(), Tier::Worker, "w");
     worker.charge(worker.limits().cpu_burst * 2);
     let start = tokio::time::Instant::now();
@@ -158,7 +158,7 @@ async fn a_worker_over_its_cpu_budget_is_throttled_but_not_rejected() {
 }
 
 #[tokio::test]
-async fn a_caller_with_many_tasks_does_not_delay_another() {
+async fn task_flood_does_not_delay_other_callers() {
     let (budgets, order) = (budgets(), Arc::new(Mutex::new(Vec::new())));
     let names = std::iter::repeat_n("flood", 500).chain(["other"]);
     let tasks = names.map(|name| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::Stream;
-use swarm_build::Entitlement;
+use swarm_builder::Entitlement;
 use tokio::io::{AsyncWriteExt, split};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -14,7 +14,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use crate::directory::{Entry, PATIENCE};
 use crate::error::{BuildkitError, status};
 use crate::export;
 use crate::job::Job;
@@ -25,34 +24,35 @@ use crate::proto::control::{
     SolveResponse, StatusRequest, StatusResponse, UpdateBuildHistoryRequest,
     UpdateBuildHistoryResponse, UsageRecord,
 };
+use crate::rendezvous::{Entry, LOOKUP_TIMEOUT};
 use crate::service::Service;
-use crate::session::Offer;
-use crate::{audit, hold, usage, worker};
+use crate::session::SessionInfo;
+use crate::{audit, run_session, usage, worker};
 
 /// Bytes of a session that wait for the other side.
-const PIPE: usize = 256 << 10;
+const SESSION_BUFFER_SIZE: usize = 256 << 10;
 /// The cache that is in an image itself. Ours always have it.
 const INLINE: &str = "inline";
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Answers these calls.
-pub struct Calls(pub Arc<Service>);
+pub struct ControlService(pub Arc<Service>);
 
 /// A build for as long as its client waits for it.
-struct Waited {
+struct JobGuard {
     job: Arc<Job>,
     entry: Option<Entry<Arc<Job>>>,
 }
 
-impl Drop for Waited {
+impl Drop for JobGuard {
     fn drop(&mut self) {
-        self.job.end();
+        self.job.finish();
         let (entry, runtime) = (self.entry.take(), Handle::try_current());
         // A client that asks late what has happened is still told.
         if let Ok(runtime) = runtime {
             runtime.spawn(async move {
-                sleep(PATIENCE).await;
+                sleep(LOOKUP_TIMEOUT).await;
                 drop(entry);
             });
         }
@@ -61,31 +61,31 @@ impl Drop for Waited {
 
 /// Refuses what is not built.
 fn check(request: &SolveRequest) -> Result<(), BuildkitError> {
-    let graph = request.definition.as_ref().is_some_and(|graph| !graph.def.is_empty());
-    let is_more = |asked: &&String| asked.parse::<Entitlement>().is_err();
+    let has_graph = request.definition.as_ref().is_some_and(|has_graph| !has_graph.def.is_empty());
+    let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
     let caches = request.cache.iter().flat_map(|cache| &cache.exports);
-    let what = if graph || !request.frontend.is_empty() {
+    let feature = if has_graph || !request.frontend.is_empty() {
         "a build without a gateway".to_owned()
     } else if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
         "a policy for sources".to_owned()
     } else if request.proxy_network {
         "a network by a proxy".to_owned()
-    } else if let Some(asked) = request.entitlements.iter().find(is_more) {
-        format!("the entitlement {asked}")
+    } else if let Some(name) = request.entitlements.iter().find(is_unsupported) {
+        format!("the entitlement {name}")
     } else if let Some(cache) = { caches }.find(|cache| cache.r#type != INLINE) {
         format!("a cache of type {}", cache.r#type)
     } else {
         return export::check(&request.exporters);
     };
-    Err(BuildkitError::NotBuilt(what))
+    Err(BuildkitError::Unsupported(feature))
 }
 
 #[async_trait]
-impl Control for Calls {
-    type PruneStream = Answers<UsageRecord>;
-    type StatusStream = Answers<StatusResponse>;
-    type SessionStream = Answers<BytesMessage>;
-    type ListenBuildHistoryStream = Answers<BuildHistoryEvent>;
+impl Control for ControlService {
+    type PruneStream = ResponseStream<UsageRecord>;
+    type StatusStream = ResponseStream<StatusResponse>;
+    type SessionStream = ResponseStream<BytesMessage>;
+    type ListenBuildHistoryStream = ResponseStream<BuildHistoryEvent>;
 
     /// Waits until the client has decided on a result, and makes what it wants of that.
     async fn solve(
@@ -97,20 +97,22 @@ impl Control for Calls {
         // `check` rejects unsupported entitlements once the client can follow the job.
         let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
         let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
-        let entry = self.0.jobs.add(&job.id, job.clone());
+        let entry = self.0.jobs.register(&job.id, job.clone());
         if entry.is_none() {
             return Err(Status::already_exists(format!("a build {} goes on already", job.id)));
         }
-        let _waited = Waited { job: job.clone(), entry };
+        let _guard = JobGuard { job: job.clone(), entry };
         check(&request)?;
-        let exporter_response = match job.decided().await {
-            Some(Ok(made)) if made.is_empty() => Default::default(),
-            Some(Ok(made)) => export::export(&self.0, &job, &made, &request.exporters).await?,
+        let exporter_response = match job.wait_returned().await {
+            Some(Ok(results)) if results.is_empty() => Default::default(),
+            Some(Ok(results)) => {
+                export::export(&self.0, &job, &results, &request.exporters).await?
+            }
             Some(Err(error)) => return Err(status(&error)),
             None => return Err(BuildkitError::Interrupted.into()),
         };
         // End the job first, so that no step can start after the check.
-        job.end();
+        job.finish();
         let mut response = Response::new(SolveResponse { exporter_response });
         if !job.has_started.load(Ordering::SeqCst) {
             response.extensions_mut().insert(audit::NoEffect);
@@ -124,9 +126,10 @@ impl Control for Calls {
     ) -> Result<Response<Self::StatusStream>, Status> {
         let id = request.into_inner().r#ref;
         let job = self.0.jobs.find(&id).await;
-        let told = job.and_then(|job| job.progress.listen());
-        let told = told.ok_or_else(|| BuildkitError::Missing(format!("build {id} to follow")))?;
-        Ok(Response::new(Box::pin(ReceiverStream::new(told).map(Ok))))
+        let updates = job.and_then(|job| job.progress.subscribe());
+        let updates =
+            updates.ok_or_else(|| BuildkitError::NotFound(format!("build {id} to follow")))?;
+        Ok(Response::new(Box::pin(ReceiverStream::new(updates).map(Ok))))
     }
 
     /// Opens a session that comes within another connection.
@@ -134,30 +137,30 @@ impl Control for Calls {
         &self,
         request: Request<Streaming<BytesMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let offer = Offer::of(&request.metadata().clone().into_headers());
-        let offer = offer.ok_or_else(|| Status::invalid_argument("the session has no id"))?;
-        let (ours, theirs) = tokio::io::duplex(PIPE);
-        let (reader, mut writer) = split(theirs);
-        let mut said = request.into_inner();
+        let info = SessionInfo::from_headers(&request.metadata().clone().into_headers());
+        let info = info.ok_or_else(|| Status::invalid_argument("the session has no id"))?;
+        let (local, remote) = tokio::io::duplex(SESSION_BUFFER_SIZE);
+        let (reader, mut writer) = split(remote);
+        let mut inbound = request.into_inner();
         let service = self.0.clone();
         tokio::spawn(async move {
-            let hearing = async {
-                while let Ok(Some(piece)) = said.message().await {
-                    if writer.write_all(&piece.data).await.is_err() {
+            let forward = async {
+                while let Ok(Some(chunk)) = inbound.message().await {
+                    if writer.write_all(&chunk.data).await.is_err() {
                         return;
                     }
                 }
             };
             // It ends with either side.
             tokio::select! {
-                () = hearing => {}
-                () = hold(&service, offer, ours) => {}
+                () = forward => {}
+                () = run_session(&service, info, local) => {}
             }
         });
-        let pieces = ReaderStream::with_capacity(reader, PIPE).map(|piece| {
-            piece.map(|data| BytesMessage { data: data.into() }).map_err(Status::from)
+        let chunks = ReaderStream::with_capacity(reader, SESSION_BUFFER_SIZE).map(|chunk| {
+            chunk.map(|data| BytesMessage { data: data.into() }).map_err(Status::from)
         });
-        Ok(Response::new(Box::pin(pieces)))
+        Ok(Response::new(Box::pin(chunks)))
     }
 
     async fn list_workers(
@@ -192,13 +195,13 @@ impl Control for Calls {
         &self,
         _: Request<BuildHistoryRequest>,
     ) -> Result<Response<Self::ListenBuildHistoryStream>, Status> {
-        Err(BuildkitError::NotBuilt("the history of builds".to_owned()).into())
+        Err(BuildkitError::Unsupported("the history of builds".to_owned()).into())
     }
 
     async fn update_build_history(
         &self,
         _: Request<UpdateBuildHistoryRequest>,
     ) -> Result<Response<UpdateBuildHistoryResponse>, Status> {
-        Err(BuildkitError::NotBuilt("the history of builds".to_owned()).into())
+        Err(BuildkitError::Unsupported("the history of builds".to_owned()).into())
     }
 }

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use serde_json::json;
-use swarm_build::BuildError;
+use swarm_builder::BuildError;
 use swarm_dockerfile::ParseError;
 use swarm_engine::image::ImageError;
 use tonic::{Code, Status};
@@ -16,16 +16,16 @@ use crate::proto::{Any, rpc};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BuildkitError {
-    #[error("{}", told(.0))]
+    #[error("{}", error_message(.0))]
     Build(#[from] BuildError),
     /// The client asks for something that is not built.
     #[error("{0} is not supported by this daemon")]
-    NotBuilt(String),
-    #[error("invalid {name} \"{value}\": want {wanted}")]
-    Invalid { name: &'static str, value: String, wanted: &'static str },
+    Unsupported(String),
+    #[error("invalid {name} \"{value}\": want {expected}")]
+    Invalid { name: &'static str, value: String, expected: &'static str },
     /// What the client names is not there, or was not there in time.
     #[error("no {0}")]
-    Missing(String),
+    NotFound(String),
     #[error(transparent)]
     Receive(#[from] ReceiveError),
     /// The client does not give what the build needs.
@@ -44,14 +44,14 @@ pub type Result<T, E = BuildkitError> = std::result::Result<T, E>;
 /// Why a folder is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    #[error("the client sends {path:?}: {why}")]
-    Unsafe { path: String, why: &'static str },
+    #[error("the client sends {path:?}: {reason}")]
+    UnsafePath { path: String, reason: &'static str },
     #[error("the client sends more than {0} files")]
-    TooMany(u32),
+    TooManyFiles(u32),
     #[error("the client sends what was not asked for")]
-    Unasked,
+    UnexpectedPacket,
     #[error("the client cannot send its files: {0}")]
-    Theirs(String),
+    Client(String),
     #[error("the client has not sent all of its files")]
     Incomplete,
     #[error("write {path:?}: {source}")]
@@ -71,7 +71,7 @@ impl From<ParseError> for BuildkitError {
 }
 
 /// What has failed. People and tools know commands that fail by these words.
-fn told(error: &BuildError) -> String {
+fn error_message(error: &BuildError) -> String {
     match error.cause() {
         BuildError::Command { command, code } => {
             format!("process \"{command}\" did not complete successfully: exit code: {code}")
@@ -81,24 +81,24 @@ fn told(error: &BuildError) -> String {
 }
 
 /// The type of a detail by which clients show lines of a file.
-const SOURCE: &str = "github.com/moby/buildkit/errdefs.Source+json";
+const SOURCE_TYPE_URL: &str = "github.com/moby/buildkit/errdefs.Source+json";
 
 /// A Dockerfile as people know it.
 #[derive(Debug, Clone, Default)]
-pub struct File {
+pub struct SourceFile {
     pub name: String,
     pub text: String,
 }
 
 impl BuildkitError {
     /// The answer to a call that has failed while this file was built.
-    pub fn status(&self, file: &File) -> Status {
+    pub fn status(&self, file: &SourceFile) -> Status {
         let code = match self {
             // Clients show these without a word before them.
             Self::Build(_) | Self::Receive(_) | Self::Output(_) | Self::Read(_) => Code::Unknown,
-            Self::NotBuilt(_) => Code::Unimplemented,
+            Self::Unsupported(_) => Code::Unimplemented,
             Self::Invalid { .. } => Code::InvalidArgument,
-            Self::Missing(_) => Code::NotFound,
+            Self::NotFound(_) => Code::NotFound,
             Self::Client(status) => status.code(),
             Self::Interrupted => Code::Aborted,
         };
@@ -110,7 +110,7 @@ impl BuildkitError {
             let info = json!({ "filename": file.name, "data": STANDARD.encode(&file.text) });
             let range = json!({ "start": { "line": first }, "end": { "line": last } });
             let value = json!({ "info": info, "ranges": [range] }).to_string().into_bytes();
-            Any { type_url: SOURCE.to_owned(), value }
+            Any { type_url: SOURCE_TYPE_URL.to_owned(), value }
         });
         let details = detail.into_iter().collect();
         status(&rpc::Status { code: code.into(), message: self.to_string(), details })
@@ -119,7 +119,7 @@ impl BuildkitError {
 
 impl From<BuildkitError> for Status {
     fn from(error: BuildkitError) -> Self {
-        error.status(&File::default())
+        error.status(&SourceFile::default())
     }
 }
 
@@ -137,16 +137,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_name_the_lines_that_clients_show() {
+    fn status_includes_source_lines() {
         let source = Box::new(BuildError::Command { command: "sh -c x".into(), code: 3 });
         let error = BuildkitError::Build(BuildError::Step { lines: (2, 4), source });
-        let told = error.status(&File { name: "Dockerfile".into(), text: "FROM a".into() });
+        let status = error.status(&SourceFile { name: "Dockerfile".into(), text: "FROM a".into() });
         assert_eq!(
-            told.message(),
+            status.message(),
             "process \"sh -c x\" did not complete successfully: exit code: 3"
         );
-        let details = rpc::Status::decode(told.details()).unwrap().details;
-        assert_eq!(details[0].type_url, SOURCE);
+        let details = rpc::Status::decode(status.details()).unwrap().details;
+        assert_eq!(details[0].type_url, SOURCE_TYPE_URL);
         let detail: serde_json::Value = serde_json::from_slice(&details[0].value).unwrap();
         assert_eq!(detail["info"]["data"], "RlJPTSBh");
         assert_eq!(detail["ranges"][0]["end"]["line"], 4);

@@ -3,19 +3,19 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use swarm_build::{Credentials, Made};
+use swarm_builder::{BuildResult, Credentials};
 use swarm_engine::image::{PushProgress, PushStep, Reference};
 use tokio::sync::mpsc;
 
 use crate::error::{BuildkitError, Result};
-use crate::folder::send::{send_archive, send_files, send_images};
+use crate::filesync::send::{send_archive, send_files, send_images};
 use crate::job::Job;
 use crate::proto::control::Exporter;
 use crate::service::Service;
 use crate::session::Session;
 
 /// Options of an image that change nothing here: it is always in the list, and each node knows which registries are insecure.
-const SILENT: [&str; 8] = [
+const ACCEPTED_OPTIONS: [&str; 8] = [
     "name",
     "push",
     "registry.insecure",
@@ -26,15 +26,15 @@ const SILENT: [&str; 8] = [
     "tar",
 ];
 /// Steps of a push that wait to be told. Others are left out.
-const QUEUE: usize = 64;
+const PROGRESS_QUEUE_SIZE: usize = 64;
 
 /// An output that a client may ask for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Image,
     /// An image in an archive of its own.
-    Images,
-    Folder,
+    ImageArchive,
+    Dir,
     Archive,
 }
 
@@ -46,17 +46,17 @@ pub fn check(exporters: &[Exporter]) -> Result<()> {
 fn kind(exporter: &Exporter) -> Result<Kind> {
     let kind = match exporter.r#type.as_str() {
         "moby" | "image" => Kind::Image,
-        "oci" | "docker" => Kind::Images,
-        "local" => return Ok(Kind::Folder),
+        "oci" | "docker" => Kind::ImageArchive,
+        "local" => return Ok(Kind::Dir),
         "tar" => return Ok(Kind::Archive),
-        other => return Err(BuildkitError::NotBuilt(format!("output of type {other}"))),
+        other => return Err(BuildkitError::Unsupported(format!("output of type {other}"))),
     };
-    let mut set = exporter.attrs.iter().filter(|(_, value)| !value.is_empty());
-    match set.find(|(name, _)| !SILENT.contains(&name.as_str())) {
-        Some((name, _)) => Err(BuildkitError::NotBuilt(format!("{name} of an image"))),
-        None if kind == Kind::Images && !is_set(exporter, "tar", true) => {
-            let text = format!("{} output into a folder", exporter.r#type);
-            Err(BuildkitError::NotBuilt(text))
+    let mut options = exporter.attrs.iter().filter(|(_, value)| !value.is_empty());
+    match options.find(|(name, _)| !ACCEPTED_OPTIONS.contains(&name.as_str())) {
+        Some((name, _)) => Err(BuildkitError::Unsupported(format!("{name} of an image"))),
+        None if kind == Kind::ImageArchive && !is_set(exporter, "tar", true) => {
+            let feature = format!("{} output into a folder", exporter.r#type);
+            Err(BuildkitError::Unsupported(feature))
         }
         None => Ok(kind),
     }
@@ -80,111 +80,113 @@ pub fn names(exporter: &Exporter) -> Vec<String> {
 pub async fn export(
     service: &Service,
     job: &Job,
-    made: &[Made],
+    results: &[BuildResult],
     exporters: &[Exporter],
 ) -> Result<HashMap<String, String>> {
-    let mut told = HashMap::new();
-    for (number, exporter) in exporters.iter().enumerate() {
+    let mut response = HashMap::new();
+    for (index, exporter) in exporters.iter().enumerate() {
         let kind = kind(exporter)?;
         if kind == Kind::Image {
-            told.extend(name(service, job, made, exporter).await?);
+            response.extend(export_image(service, job, results, exporter).await?);
             continue;
         }
         let session = session(service, job).await?;
-        let task = job.progress.begin("exporting to client").await;
-        let sent = match kind {
-            Kind::Archive => send_archive(&session, made, number).await,
-            Kind::Images => match send_images(&session, made, &names(exporter), number).await {
-                Ok(digest) => {
-                    told.insert(DIGEST.to_owned(), digest);
-                    Ok(())
+        let task = job.progress.start("exporting to client").await;
+        let result = match kind {
+            Kind::Archive => send_archive(&session, results, index).await,
+            Kind::ImageArchive => {
+                match send_images(&session, results, &names(exporter), index).await {
+                    Ok(digest) => {
+                        response.insert(DIGEST_KEY.to_owned(), digest);
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
                 }
-                Err(error) => Err(error),
-            },
-            Kind::Folder | Kind::Image => send_files(&session, made, number).await,
+            }
+            Kind::Dir | Kind::Image => send_files(&session, results, index).await,
         };
-        task.end(sent).await?;
+        task.finish(result).await?;
     }
-    Ok(told)
+    Ok(response)
 }
 
 /// What clients are told of an image.
-const DIGEST: &str = "containerimage.digest";
-const ID: &str = "containerimage.config.digest";
-const NAME: &str = "image.name";
+const DIGEST_KEY: &str = "containerimage.digest";
+const CONFIG_DIGEST_KEY: &str = "containerimage.config.digest";
+const NAME_KEY: &str = "image.name";
 
 async fn session(service: &Service, job: &Job) -> Result<Arc<Session>> {
     let session = service.sessions.find(&job.session).await;
-    session.ok_or_else(|| BuildkitError::Missing("session of the client".into()))
+    session.ok_or_else(|| BuildkitError::NotFound("session of the client".into()))
 }
 
 /// Adds the result to the images of the node, and brings it to its registry if that is wanted.
-async fn name(
+async fn export_image(
     service: &Service,
     job: &Job,
-    made: &[Made],
+    results: &[BuildResult],
     exporter: &Exporter,
 ) -> Result<HashMap<String, String>> {
-    let task = job.progress.begin("exporting to image").await;
-    let naming = async {
-        let built = Made::name_all(made, &names(exporter)).await?;
-        task.part(format!("writing image {}", built.id), 0).await;
+    let task = job.progress.start("exporting to image").await;
+    let store = async {
+        let built = BuildResult::store_all(results, &names(exporter)).await?;
+        task.report_status(format!("writing image {}", built.id), 0).await;
         for name in &built.names {
-            task.part(format!("naming to {name}"), 0).await;
+            task.report_status(format!("naming to {name}"), 0).await;
         }
         Ok::<_, BuildkitError>(built)
     };
-    let built = naming.await;
-    let built = task.end(built).await?;
+    let built = store.await;
+    let built = task.finish(built).await?;
     let names: Vec<Reference> =
         built.names.iter().filter_map(|name| Reference::parse(name).ok()).collect();
     for name in &names {
-        (service.named)(&built.id, &name.familiar_name());
+        (service.on_tag)(&built.id, &name.familiar_name());
     }
-    let mut told = HashMap::from([(DIGEST.to_owned(), built.id.clone())]);
-    if made.len() == 1 {
-        told.insert(ID.to_owned(), built.id);
+    let mut response = HashMap::from([(DIGEST_KEY.to_owned(), built.id.clone())]);
+    if results.len() == 1 {
+        response.insert(CONFIG_DIGEST_KEY.to_owned(), built.id);
     }
     if is_set(exporter, "push", false) {
         for name in &names {
-            told.insert(DIGEST.to_owned(), push(service, job, name).await?);
+            response.insert(DIGEST_KEY.to_owned(), push(service, job, name).await?);
         }
     }
     if !names.is_empty() {
-        let names: Vec<String> = names.into_iter().map(whole).collect();
-        told.insert(NAME.to_owned(), names.join(","));
+        let names: Vec<String> = names.into_iter().map(qualified_name).collect();
+        response.insert(NAME_KEY.to_owned(), names.join(","));
     }
-    Ok(told)
+    Ok(response)
 }
 
 /// Brings an image to the registry that its name says, with the client's login. Gives the digest that it has there.
 async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> {
     let session = session(service, job).await?;
-    let auth = session.login(&name.registry).await;
+    let auth = session.registry_auth(&name.registry).await;
     let name = name.familiar();
-    let task = job.progress.begin(&format!("pushing {name}")).await;
-    let (sender, mut steps) = mpsc::channel(QUEUE);
-    let note = move |step: PushProgress| {
+    let task = job.progress.start(&format!("pushing {name}")).await;
+    let (sender, mut steps) = mpsc::channel(PROGRESS_QUEUE_SIZE);
+    let on_progress = move |step: PushProgress| {
         if step.step != PushStep::Sending {
             // People miss a line if it does not fit.
             let _ = sender.try_send(step);
         }
     };
-    let pushing = service.builder.images().push(&name, auth, note);
+    let pushing = service.builder.images().push(&name, auth, on_progress);
     tokio::pin!(pushing);
-    let pushed = loop {
+    let result = loop {
         tokio::select! {
-            pushed = &mut pushing => break pushed,
+            result = &mut pushing => break result,
             Some(step) = steps.recv() => {
-                task.part(format!("pushing layer {}", step.digest), step.total).await;
+                task.report_status(format!("pushing layer {}", step.digest), step.total).await;
             }
         }
     };
-    Ok(task.end(pushed).await?.digest)
+    Ok(task.finish(result).await?.digest)
 }
 
 /// A name with its registry.
-fn whole(name: Reference) -> String {
+fn qualified_name(name: Reference) -> String {
     let tag = name.tag.unwrap_or_default();
     format!("{}/{}:{tag}", name.registry, name.repository)
 }
@@ -194,18 +196,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outputs_that_are_not_built_are_refused_by_name() {
+    fn rejects_unsupported_outputs() {
         let exporter = |kind: &str, option: &str, value: &str| Exporter {
             r#type: kind.to_owned(),
             attrs: HashMap::from([(option.to_owned(), value.to_owned())]),
         };
-        for (kind, option, value, why) in [
+        for (kind, option, value, expected) in [
             ("snapshot", "name", "x", "type snapshot"),
             ("moby", "compression", "zstd", "compression of an image"),
             ("oci", "tar", "false", "oci output into a folder"),
         ] {
             let error = check(&[exporter(kind, option, value)]).unwrap_err().to_string();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         let image = exporter("moby", "push", "true");
         assert!(is_set(&image, "push", false) && !is_set(&image, "tar", false));

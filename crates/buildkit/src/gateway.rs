@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 
 use futures::Stream;
 use serde_json::json;
-use swarm_build::Made;
+use swarm_builder::BuildResult;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use crate::error::{BuildkitError, File};
+use crate::error::{BuildkitError, SourceFile};
 use crate::job::Job;
 use crate::options::Options;
 use crate::proto::frontend::llb_bridge_server::LlbBridge;
-use crate::proto::frontend::result::Result as Referred;
+use crate::proto::frontend::result::Result as ResultRef;
 use crate::proto::frontend::{
     EvaluateRequest, EvaluateResponse, ExecMessage, InputsRequest, InputsResponse,
     NewContainerRequest, NewContainerResponse, PingRequest, PongResponse, ReadDirRequest,
@@ -26,61 +26,67 @@ use crate::proto::frontend::{
 };
 use crate::service::Service;
 use crate::solve::Solve;
-use crate::{token, worker};
+use crate::{result_ref, worker};
 
 /// Says which build a call is about.
-const BUILD: &str = "buildkit-controlapi-buildid";
+const BUILD_ID_KEY: &str = "buildkit-controlapi-buildid";
 /// Names the platforms of a result that has several images.
-const PLATFORMS: &str = "refs.platforms";
+const PLATFORMS_KEY: &str = "refs.platforms";
 /// What reads Dockerfiles.
-const DOCKERFILE: &str = "dockerfile.v0";
+const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
 
 /// Answers these calls.
-pub struct Calls(pub Arc<Service>);
+pub struct GatewayService(pub Arc<Service>);
 
-impl Calls {
+impl GatewayService {
     /// The build that a call is about.
     async fn job<T>(&self, request: &Request<T>) -> Result<Arc<Job>, Status> {
-        let id = request.metadata().get(BUILD).and_then(|id| id.to_str().ok()).unwrap_or_default();
-        let missing = || BuildkitError::Missing(format!("build {id}")).into();
+        let id = request
+            .metadata()
+            .get(BUILD_ID_KEY)
+            .and_then(|id| id.to_str().ok())
+            .unwrap_or_default();
+        let missing = || BuildkitError::NotFound(format!("build {id}")).into();
         self.0.jobs.find(id).await.ok_or_else(missing)
     }
 
     async fn build(&self, job: &Job, request: SolveRequest) -> Result<SolveResponse, Status> {
-        let graph = request.definition.as_ref().is_some_and(|graph| !graph.def.is_empty());
-        let what = match request.frontend.as_str() {
-            _ if graph => "a graph of operations".to_owned(),
+        let has_graph =
+            request.definition.as_ref().is_some_and(|has_graph| !has_graph.def.is_empty());
+        let feature = match request.frontend.as_str() {
+            _ if has_graph => "a graph of operations".to_owned(),
             _ if !request.source_policies.is_empty() => "a policy for sources".to_owned(),
-            DOCKERFILE => String::new(),
+            DOCKERFILE_FRONTEND => String::new(),
             other => format!("the frontend {other:?}"),
         };
-        if !what.is_empty() {
-            return Err(BuildkitError::NotBuilt(what).into());
+        if !feature.is_empty() {
+            return Err(BuildkitError::Unsupported(feature).into());
         }
-        let mut options = Options::read(request.frontend_opt)?;
+        let mut options = Options::parse(request.frontend_opt)?;
         options.request.entitlements.clone_from(&job.entitlements);
-        let (inputs, file) = (request.frontend_inputs, File::default());
+        let (inputs, file) = (request.frontend_inputs, SourceFile::default());
         let mut solve = Solve { service: &self.0, job, options, inputs, file };
-        let made = tokio::select! {
-            made = solve.run() => made,
-            () = job.ended.cancelled() => Err(BuildkitError::Interrupted),
+        let results = tokio::select! {
+            results = solve.run() => results,
+            () = job.cancel.cancelled() => Err(BuildkitError::Interrupted),
         };
-        let made = made.map_err(|error| error.status(&solve.file))?;
-        Ok(SolveResponse { result: Some(outcome(job, made)?), ..SolveResponse::default() })
+        let results = results.map_err(|error| error.status(&solve.file))?;
+        Ok(SolveResponse { result: Some(to_outcome(job, results)?), ..SolveResponse::default() })
     }
 }
 
 /// What the client is told of images: the name by which it knows each of them.
-fn outcome(job: &Job, made: Vec<Made>) -> Result<Outcome, Status> {
+fn to_outcome(job: &Job, results: Vec<BuildResult>) -> Result<Outcome, Status> {
     let mut refs = Vec::new();
-    for made in made {
-        let platform = made.platform();
-        let id = job.keep(made).ok_or_else(|| Status::resource_exhausted("too many results"))?;
-        let def = Some(token::write(&job.id, &id));
+    for result in results {
+        let platform = result.platform();
+        let id =
+            job.add_result(result).ok_or_else(|| Status::resource_exhausted("too many results"))?;
+        let def = Some(result_ref::encode(&job.id, &id));
         refs.push((platform, Ref { id, def }));
     }
     if refs.len() == 1 {
-        let result = refs.pop().map(|(_, only)| Referred::Ref(only));
+        let result = refs.pop().map(|(_, reference)| ResultRef::Ref(reference));
         return Ok(Outcome { result, ..Outcome::default() });
     }
     let platforms: Vec<_> = refs
@@ -88,37 +94,38 @@ fn outcome(job: &Job, made: Vec<Made>) -> Result<Outcome, Status> {
         .map(|(platform, _)| json!({ "ID": platform.to_string(), "Platform": platform }))
         .collect();
     let platforms = json!({ "Platforms": platforms }).to_string().into_bytes();
-    let refs = refs.into_iter().map(|(platform, one)| (platform.to_string(), one)).collect();
+    let refs =
+        refs.into_iter().map(|(platform, reference)| (platform.to_string(), reference)).collect();
     Ok(Outcome {
-        result: Some(Referred::Refs(RefMap { refs })),
-        metadata: HashMap::from([(PLATFORMS.to_owned(), platforms)]),
+        result: Some(ResultRef::Refs(RefMap { refs })),
+        metadata: HashMap::from([(PLATFORMS_KEY.to_owned(), platforms)]),
         ..Outcome::default()
     })
 }
 
 /// The names of the results that a client has decided on, by their platforms.
-fn decided(outcome: Option<Outcome>) -> Vec<String> {
+fn result_ids(outcome: Option<Outcome>) -> Vec<String> {
     let ids = match outcome.and_then(|outcome| outcome.result) {
         None => Vec::new(),
-        Some(Referred::Ref(one)) => vec![one.id],
-        Some(Referred::RefDeprecated(id)) => vec![id],
-        Some(Referred::Refs(all)) => {
-            let all: BTreeMap<String, Ref> = all.refs.into_iter().collect();
-            all.into_values().map(|one| one.id).collect()
+        Some(ResultRef::Ref(reference)) => vec![reference.id],
+        Some(ResultRef::RefDeprecated(id)) => vec![id],
+        Some(ResultRef::Refs(map)) => {
+            let map: BTreeMap<String, Ref> = map.refs.into_iter().collect();
+            map.into_values().map(|reference| reference.id).collect()
         }
-        Some(Referred::RefsDeprecated(all)) => {
-            all.refs.into_iter().collect::<BTreeMap<_, _>>().into_values().collect()
+        Some(ResultRef::RefsDeprecated(map)) => {
+            map.refs.into_iter().collect::<BTreeMap<_, _>>().into_values().collect()
         }
     };
     ids.into_iter().filter(|id| !id.is_empty()).collect()
 }
 
-fn not_built<T>(what: &str) -> Result<Response<T>, Status> {
-    Err(BuildkitError::NotBuilt(what.to_owned()).into())
+fn unsupported<T>(feature: &str) -> Result<Response<T>, Status> {
+    Err(BuildkitError::Unsupported(feature.to_owned()).into())
 }
 
 #[async_trait]
-impl LlbBridge for Calls {
+impl LlbBridge for GatewayService {
     type ExecProcessStream = Pin<Box<dyn Stream<Item = Result<ExecMessage, Status>> + Send>>;
 
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PongResponse>, Status> {
@@ -143,14 +150,16 @@ impl LlbBridge for Calls {
     ) -> Result<Response<ReturnResponse>, Status> {
         let job = self.job(&request).await?;
         let ReturnRequest { result, error } = request.into_inner();
-        let made = |id: String| {
-            job.result(&id).ok_or_else(|| BuildkitError::Missing(format!("result {id}")))
+        let find_result = |id: String| {
+            job.result(&id).ok_or_else(|| BuildkitError::NotFound(format!("result {id}")))
         };
         let returned = match error {
             Some(error) => Err(error),
-            None => Ok(decided(result).into_iter().map(made).collect::<Result<_, _>>()?),
+            None => {
+                Ok(result_ids(result).into_iter().map(find_result).collect::<Result<_, _>>()?)
+            }
         };
-        job.decide(returned);
+        job.set_returned(returned);
         Ok(Response::new(ReturnResponse {}))
     }
 
@@ -161,7 +170,7 @@ impl LlbBridge for Calls {
     ) -> Result<Response<EvaluateResponse>, Status> {
         let job = self.job(&request).await?;
         let id = request.into_inner().r#ref;
-        let missing = || BuildkitError::Missing(format!("result {id}"));
+        let missing = || BuildkitError::NotFound(format!("result {id}"));
         job.result(&id).ok_or_else(missing)?;
         Ok(Response::new(EvaluateResponse {}))
     }
@@ -175,80 +184,80 @@ impl LlbBridge for Calls {
         &self,
         _: Request<ResolveImageConfigRequest>,
     ) -> Result<Response<ResolveImageConfigResponse>, Status> {
-        not_built("a look at an image")
+        unsupported("a look at an image")
     }
 
     async fn resolve_source_meta(
         &self,
         _: Request<ResolveSourceMetaRequest>,
     ) -> Result<Response<ResolveSourceMetaResponse>, Status> {
-        not_built("a look at a source")
+        unsupported("a look at a source")
     }
 
     async fn inputs(&self, _: Request<InputsRequest>) -> Result<Response<InputsResponse>, Status> {
-        not_built("a list of inputs")
+        unsupported("a list of inputs")
     }
 
     async fn read_file(
         &self,
         _: Request<ReadFileRequest>,
     ) -> Result<Response<ReadFileResponse>, Status> {
-        not_built("a look into a result")
+        unsupported("a look into a result")
     }
 
     async fn read_dir(
         &self,
         _: Request<ReadDirRequest>,
     ) -> Result<Response<ReadDirResponse>, Status> {
-        not_built("a look into a result")
+        unsupported("a look into a result")
     }
 
     async fn stat_file(
         &self,
         _: Request<StatFileRequest>,
     ) -> Result<Response<StatFileResponse>, Status> {
-        not_built("a look into a result")
+        unsupported("a look into a result")
     }
 
     async fn new_container(
         &self,
         _: Request<NewContainerRequest>,
     ) -> Result<Response<NewContainerResponse>, Status> {
-        not_built("a container of a build")
+        unsupported("a container of a build")
     }
 
     async fn release_container(
         &self,
         _: Request<ReleaseContainerRequest>,
     ) -> Result<Response<ReleaseContainerResponse>, Status> {
-        not_built("a container of a build")
+        unsupported("a container of a build")
     }
 
     async fn exec_process(
         &self,
         _: Request<Streaming<ExecMessage>>,
     ) -> Result<Response<Self::ExecProcessStream>, Status> {
-        not_built("a container of a build")
+        unsupported("a container of a build")
     }
 
     async fn read_file_container(
         &self,
         _: Request<ReadFileRequest>,
     ) -> Result<Response<ReadFileResponse>, Status> {
-        not_built("a container of a build")
+        unsupported("a container of a build")
     }
 
     async fn read_dir_container(
         &self,
         _: Request<ReadDirRequest>,
     ) -> Result<Response<ReadDirResponse>, Status> {
-        not_built("a container of a build")
+        unsupported("a container of a build")
     }
 
     async fn stat_file_container(
         &self,
         _: Request<StatFileRequest>,
     ) -> Result<Response<StatFileResponse>, Status> {
-        not_built("a container of a build")
+        unsupported("a container of a build")
     }
 }

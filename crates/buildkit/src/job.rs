@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use swarm_build::{Entitlement, Made};
+use swarm_builder::{BuildResult, Entitlement};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -12,10 +12,10 @@ use crate::progress::Progress;
 use crate::proto::rpc;
 
 /// Most results of one build. Clients ask for one of each platform.
-const RESULTS: usize = 64;
+const MAX_RESULTS: usize = 64;
 
 /// What the client has decided: an image for each platform, nothing, or an error.
-pub type Returned = Result<Vec<Made>, rpc::Status>;
+pub type JobResult = Result<Vec<BuildResult>, rpc::Status>;
 
 pub struct Job {
     pub id: String,
@@ -25,11 +25,11 @@ pub struct Job {
     pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
     /// Cancelled when nobody waits for the build any more.
-    pub ended: CancellationToken,
+    pub cancel: CancellationToken,
     /// Whether the client has requested a build step. Clients also open jobs only to read the capabilities.
     pub has_started: AtomicBool,
-    results: Mutex<BTreeMap<String, Made>>,
-    returned: watch::Sender<Option<Returned>>,
+    results: Mutex<BTreeMap<String, BuildResult>>,
+    returned: watch::Sender<Option<JobResult>>,
 }
 
 impl Job {
@@ -39,7 +39,7 @@ impl Job {
             session: session.to_owned(),
             entitlements,
             progress: Progress::new(id),
-            ended: CancellationToken::new(),
+            cancel: CancellationToken::new(),
             has_started: AtomicBool::new(false),
             results: Mutex::default(),
             returned: watch::Sender::new(None),
@@ -47,36 +47,36 @@ impl Job {
     }
 
     /// Keeps a result until the build ends, and gives the name by which the client knows it. `None` if there are too many.
-    pub fn keep(&self, made: Made) -> Option<String> {
+    pub fn add_result(&self, result: BuildResult) -> Option<String> {
         let mut results = self.results.lock();
-        if results.len() >= RESULTS || self.ended.is_cancelled() {
+        if results.len() >= MAX_RESULTS || self.cancel.is_cancelled() {
             return None;
         }
         let id = hex::encode(rand::random::<[u8; 16]>());
-        results.insert(id.clone(), made);
+        results.insert(id.clone(), result);
         Some(id)
     }
 
-    pub fn result(&self, id: &str) -> Option<Made> {
+    pub fn result(&self, id: &str) -> Option<BuildResult> {
         self.results.lock().get(id).cloned()
     }
 
     /// Notes what the client has decided.
-    pub fn decide(&self, returned: Returned) {
+    pub fn set_returned(&self, returned: JobResult) {
         self.returned.send_replace(Some(returned));
     }
 
     /// Waits until the client has decided.
-    pub async fn decided(&self) -> Option<Returned> {
+    pub async fn wait_returned(&self) -> Option<JobResult> {
         let mut returned = self.returned.subscribe();
         returned.wait_for(Option::is_some).await.ok()?.clone()
     }
 
     /// Ends what goes on, and lets the results go.
-    pub fn end(&self) {
-        self.ended.cancel();
+    pub fn finish(&self) {
+        self.cancel.cancel();
         self.results.lock().clear();
         self.returned.send_replace(None);
-        self.progress.end();
+        self.progress.close();
     }
 }

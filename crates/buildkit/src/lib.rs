@@ -5,7 +5,7 @@
 //!
 //! - `control`: a client begins it as a `job`, follows its `progress`, and says what is to become of the result.
 //! - `gateway`: the client has it solved, and decides on the result. `options` reads what it wants.
-//! - `solve`: gets the Dockerfile and its context from the `session`, and has `swarm-build` do the work; `steps` shows that.
+//! - `solve`: gets the Dockerfile and its context from the `session`, and has `swarm-builder` do the work; `steps` shows that.
 //! - `folder`: how files are sent; `folders`: those that were sent before.
 //! - `export`: the result becomes an image of the node, or files of the client.
 //!
@@ -15,29 +15,29 @@
 
 mod audit;
 mod connection;
+mod context_cache;
 mod control;
-mod directory;
 mod error;
 mod export;
-mod folder;
-mod folders;
+mod filesync;
 mod gateway;
 mod job;
 mod options;
 mod progress;
 mod proto;
+mod rendezvous;
+mod result_ref;
 mod service;
 mod session;
 mod solve;
 mod steps;
-mod token;
 mod usage;
 mod worker;
 
 use std::sync::Arc;
 
 use http::HeaderMap;
-use swarm_build::Builder;
+use swarm_builder::Builder;
 use tonic::service::Routes;
 
 pub use audit::{AuditedCall, Auditor};
@@ -45,7 +45,7 @@ pub use connection::Stream;
 use proto::control::control_server::ControlServer;
 use proto::frontend::llb_bridge_server::LlbBridgeServer;
 use service::Service;
-use session::{Offer, Session};
+use session::{Session, SessionInfo};
 
 /// Answers build clients. Clones are the same one.
 #[derive(Clone)]
@@ -53,37 +53,44 @@ pub struct Buildkit(Arc<Service>);
 
 impl Buildkit {
     /// Builds with `builder`. `named` is told the id of each image that gets a name, and that name without its tag.
-    pub fn new(builder: Builder, named: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
-        let (sessions, jobs, folders) = Default::default();
-        Self(Arc::new(Service { builder, named: Box::new(named), sessions, jobs, folders }))
+    pub fn new(builder: Builder, on_tag: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
+        let (sessions, jobs, dirs) = Default::default();
+        Self(Arc::new(Service {
+            builder,
+            on_tag: Box::new(on_tag),
+            sessions,
+            jobs,
+            context_cache: dirs,
+        }))
     }
 
     /// All calls that clients may make.
     pub fn routes(&self) -> Routes {
-        let control = ControlServer::new(control::Calls(self.0.clone()));
-        Routes::new(control).add_service(LlbBridgeServer::new(gateway::Calls(self.0.clone())))
+        let control = ControlServer::new(control::ControlService(self.0.clone()));
+        Routes::new(control)
+            .add_service(LlbBridgeServer::new(gateway::GatewayService(self.0.clone())))
     }
 
     /// Answers a client on a connection of its own, until it has gone. Reports its mutating calls to `auditor`.
-    pub async fn answer(&self, stream: impl Stream, auditor: Auditor) {
-        connection::answer(stream, self.routes(), auditor).await;
+    pub async fn serve_connection(&self, stream: impl Stream, auditor: Auditor) {
+        connection::serve(stream, self.routes(), auditor).await;
     }
 
     /// Keeps a session that these headers describe, until the client has gone. Without them, there is none.
-    pub async fn open(&self, headers: &HeaderMap, stream: impl Stream) {
-        if let Some(offer) = Offer::of(headers) {
-            hold(&self.0, offer, stream).await;
+    pub async fn serve_session(&self, headers: &HeaderMap, stream: impl Stream) {
+        if let Some(info) = SessionInfo::from_headers(headers) {
+            run_session(&self.0, info, stream).await;
         }
     }
 }
 
 /// Lets builds find a session until the client has gone.
-async fn hold(service: &Service, offer: Offer, stream: impl Stream) {
-    let (caller, running) = match connection::Caller::new(stream).await {
-        Ok(opened) => opened,
+async fn run_session(service: &Service, info: SessionInfo, stream: impl Stream) {
+    let (channel, driver) = match connection::SessionChannel::new(stream).await {
+        Ok(pair) => pair,
         Err(error) => return tracing::debug!(%error, "could not open the session of a client"),
     };
-    let id = offer.id.clone();
-    let _entry = service.sessions.add(&id, Arc::new(Session { offer, caller }));
-    running.await;
+    let id = info.id.clone();
+    let _entry = service.sessions.register(&id, Arc::new(Session { info, channel }));
+    driver.await;
 }

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value;
-use swarm_build::Request;
-use swarm_containers::settings::NetworkMode;
+use swarm_builder::Request;
 use swarm_engine::Ulimit;
 use swarm_engine::image::Platform;
+use swarm_standalone::host_config::NetworkMode;
 
 use crate::error::{BuildkitError, Result};
 
 /// The address that stands for the host where a client wants to know one. Nobody has it (RFC 5737).
-pub const HOST: &str = "192.0.2.254";
+pub const HOST_GATEWAY_IP: &str = "192.0.2.254";
 /// How containers know the host's address.
 const HOST_GATEWAY: &str = "host-gateway";
 /// Begins the address of what somebody pipes into the client.
-const PIPED: &str = "http://buildkit-session/";
+const SESSION_URL_PREFIX: &str = "http://buildkit-session/";
 /// What `docker build --check` asks for.
-const LINT: &str = "frontend.lint";
+const LINT_REQUEST: &str = "frontend.lint";
 /// The reader of Dockerfiles that is built in.
 const FRONTENDS: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
 
@@ -27,11 +27,11 @@ pub struct Options {
     pub request: Request,
     /// The path of the Dockerfile, and the folder of the client that has it.
     pub file: String,
-    pub folder: Option<String>,
+    pub dir: Option<String>,
     /// The context, if it is no folder of the client.
     pub context: Option<Remote>,
     /// Names that mean something else than an image or stage.
-    pub contexts: Vec<(Name, Source)>,
+    pub contexts: Vec<(ContextName, Source)>,
     /// What images are wanted for. None stands for this machine.
     pub platforms: Vec<Platform>,
     /// Sessions that have folders, by the names of those.
@@ -46,12 +46,12 @@ pub enum Remote {
     /// An archive that somebody pipes into the client.
     Piped(String),
     /// An archive or a git repository at this address.
-    Address(String),
+    Url(String),
 }
 
 /// A name that the client has given a meaning.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Name {
+pub struct ContextName {
     pub text: String,
     /// The platform for whose image it is meant. None stands for all.
     pub platform: Option<Platform>,
@@ -62,18 +62,18 @@ pub struct Name {
 pub enum Source {
     Image(String),
     /// A folder of the client.
-    Folder(String),
+    Dir(String),
     /// The result of another build, by its name in the request.
     Input(String),
 }
 
 impl Options {
-    pub fn read(texts: HashMap<String, String>) -> Result<Self> {
+    pub fn parse(attrs: HashMap<String, String>) -> Result<Self> {
         let mut options = Self { file: "Dockerfile".to_owned(), ..Self::default() };
-        options.request.tells_at_once = true;
-        options.request.uses_all_cache = true;
+        options.request.interleave_events = true;
+        options.request.use_local_cache = true;
         // Whatever is wrong is told alike each time.
-        for (name, value) in texts.into_iter().collect::<BTreeMap<_, _>>() {
+        for (name, value) in attrs.into_iter().collect::<BTreeMap<_, _>>() {
             options.set(&name, value)?;
         }
         Ok(options)
@@ -86,7 +86,7 @@ impl Options {
                 "build-arg" => drop(request.arguments.insert(name.to_owned(), value)),
                 "label" => drop(request.labels.insert(name.to_owned(), value)),
                 "context" => {
-                    let source = source(name, &value)?;
+                    let source = parse_source(name, &value)?;
                     self.contexts.push((context_name(name)?, source));
                 }
                 "local-sessionid" => drop(self.sessions.insert(name.to_owned(), value)),
@@ -96,141 +96,146 @@ impl Options {
                 }
                 // What is known of a result comes with it. The others tell where the files are from.
                 "input-metadata" | "vcs" => {}
-                _ => return not_built(&format!("{kind}:{name} of a build")),
+                _ => return unsupported(&format!("{kind}:{name} of a build")),
             }
             return Ok(());
         }
         match name {
             "filename" => self.file = value,
-            "dockerfilekey" => self.folder = Some(value),
+            "dockerfilekey" => self.dir = Some(value),
             "context" => {
-                let piped = value.strip_prefix(PIPED).map(|id| Remote::Piped(id.to_owned()));
-                self.context = Some(piped.unwrap_or(Remote::Address(value)));
+                let piped =
+                    value.strip_prefix(SESSION_URL_PREFIX).map(|id| Remote::Piped(id.to_owned()));
+                self.context = Some(piped.unwrap_or(Remote::Url(value)));
             }
             "target" => request.target = Some(value),
             "no-cache" if value.is_empty() => request.no_cache = true,
-            "no-cache" => request.no_cache_stages = list(&value),
+            "no-cache" => request.no_cache_stages = split_list(&value),
             "platform" => {
-                let platforms = list(&value).into_iter().map(|text| text.parse());
+                let platforms = split_list(&value).into_iter().map(|text| text.parse());
                 self.platforms = platforms.collect::<Result<_, _>>()?;
             }
             "image-resolve-mode" => request.pull = value == "pull",
-            "force-network-mode" => request.settings.network = network(value)?,
-            "add-hosts" => request.settings.hosts = hosts(&value)?,
-            "shm-size" => request.shm_size = Some(number("shm-size", &value)?),
-            "ulimit" => request.ulimits = ulimits(&value)?,
-            "cache-from" => request.cache_from.extend(list(&value)),
+            "force-network-mode" => request.settings.network = parse_network(value)?,
+            "add-hosts" => request.settings.hosts = parse_hosts(&value)?,
+            "shm-size" => request.shm_size = Some(parse_number("shm-size", &value)?),
+            "ulimit" => request.ulimits = parse_ulimits(&value)?,
+            "cache-from" => request.cache_from.extend(split_list(&value)),
             "cache-imports" => request.cache_from.extend(cache_images(&value)),
-            "requestid" if value == LINT => return not_built("--check"),
-            "requestid" => return not_built(&format!("the request {value}")),
-            "source" if !is_own(&value) => return not_built(&format!("the syntax {value}")),
+            "requestid" if value == LINT_REQUEST => return unsupported("--check"),
+            "requestid" => return unsupported(&format!("the request {value}")),
+            "source" if !is_builtin_frontend(&value) => {
+                return unsupported(&format!("the syntax {value}"));
+            }
             // They change nothing of what is made.
             "source" | "cmdline" | "frontend.caps" | "multi-platform" => {}
             _ if value.is_empty() => {}
-            _ => return not_built(&format!("{name} of a build")),
+            _ => return unsupported(&format!("{name} of a build")),
         }
         Ok(())
     }
 }
 
-fn not_built<T>(what: &str) -> Result<T> {
-    Err(BuildkitError::NotBuilt(what.to_owned()))
+fn unsupported<T>(feature: &str) -> Result<T> {
+    Err(BuildkitError::Unsupported(feature.to_owned()))
 }
 
 /// Clients may add the platform that is meant.
-fn context_name(text: &str) -> Result<Name> {
+fn context_name(text: &str) -> Result<ContextName> {
     let (text, platform) = match text.split_once("::") {
         Some((text, platform)) => (text, Some(platform.parse()?)),
         None => (text, None),
     };
-    Ok(Name { text: text.strip_suffix(":latest").unwrap_or(text).to_owned(), platform })
+    Ok(ContextName { text: text.strip_suffix(":latest").unwrap_or(text).to_owned(), platform })
 }
 
-fn source(name: &str, value: &str) -> Result<Source> {
+fn parse_source(name: &str, value: &str) -> Result<Source> {
     match value.split_once(':') {
         Some(("docker-image", image)) => {
             Ok(Source::Image(image.trim_start_matches("//").to_owned()))
         }
-        Some(("local", folder)) => Ok(Source::Folder(folder.to_owned())),
+        Some(("local", dir)) => Ok(Source::Dir(dir.to_owned())),
         Some(("input", input)) => Ok(Source::Input(input.to_owned())),
-        _ => not_built(&format!("the context {name}={value}")),
+        _ => unsupported(&format!("the context {name}={value}")),
     }
 }
 
-fn is_own(image: &str) -> bool {
-    FRONTENDS.iter().any(|own| {
-        image.strip_prefix(own).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
+fn is_builtin_frontend(image: &str) -> bool {
+    FRONTENDS.iter().any(|frontend| {
+        image
+            .strip_prefix(frontend)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
     })
 }
 
-fn list(text: &str) -> Vec<String> {
+fn split_list(text: &str) -> Vec<String> {
     text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-fn number(name: &'static str, value: &str) -> Result<u64> {
-    let wanted = "a whole number";
-    value.parse().map_err(|_| BuildkitError::Invalid { name, value: value.to_owned(), wanted })
+fn parse_number(name: &'static str, value: &str) -> Result<u64> {
+    let expected = "a whole number";
+    value.parse().map_err(|_| BuildkitError::Invalid { name, value: value.to_owned(), expected })
 }
 
-fn network(value: String) -> Result<NetworkMode> {
+fn parse_network(value: String) -> Result<NetworkMode> {
     match value.as_str() {
-        "" | "default" | "sandbox" => Ok(NetworkMode::Own),
+        "" | "default" | "sandbox" => Ok(NetworkMode::Private),
         "host" => Ok(NetworkMode::Host),
         "none" => Ok(NetworkMode::None),
         _ => {
-            let (name, wanted) = ("network", "default, host or none");
-            Err(BuildkitError::Invalid { name, value, wanted })
+            let (name, expected) = ("network", "default, host or none");
+            Err(BuildkitError::Invalid { name, value, expected })
         }
     }
 }
 
 /// `NAME=ADDRESS,…`
-fn hosts(text: &str) -> Result<Vec<(String, String)>> {
+fn parse_hosts(text: &str) -> Result<Vec<(String, String)>> {
     let host = |line: String| match line.split_once('=') {
-        Some((name, HOST)) => Ok((name.to_owned(), HOST_GATEWAY.to_owned())),
+        Some((name, HOST_GATEWAY_IP)) => Ok((name.to_owned(), HOST_GATEWAY.to_owned())),
         Some((name, address)) => Ok((name.to_owned(), address.to_owned())),
         None => {
-            Err(BuildkitError::Invalid { name: "add-host", value: line, wanted: "NAME=ADDRESS" })
+            Err(BuildkitError::Invalid { name: "add-host", value: line, expected: "NAME=ADDRESS" })
         }
     };
-    list(text).into_iter().map(host).collect()
+    split_list(text).into_iter().map(host).collect()
 }
 
 /// `NAME=SOFT[:HARD],…`
-fn ulimits(text: &str) -> Result<Vec<Ulimit>> {
+fn parse_ulimits(text: &str) -> Result<Vec<Ulimit>> {
     let limit = |text: String| {
         let (name, limits) = text.split_once('=').unwrap_or((&text, ""));
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
         // -1 stands for no limit.
         let number = |text: &str| match text {
             "-1" => Ok(u64::MAX),
-            text => number("ulimit", text),
+            text => parse_number("ulimit", text),
         };
         let (soft, hard) = (number(soft)?, number(hard)?);
         Ok::<_, BuildkitError>(Ulimit { name: name.to_owned(), soft, hard })
     };
-    list(text).into_iter().map(limit).collect()
+    split_list(text).into_iter().map(limit).collect()
 }
 
 /// The images among places of caches. Places are hints: a build without them is slower, and right.
 fn cache_images(text: &str) -> Vec<String> {
-    let places: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
-    let image = |place: &Value| place["Attrs"]["ref"].as_str().map(str::to_owned);
-    places.iter().filter_map(image).collect()
+    let imports: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
+    let image = |import: &Value| import["Attrs"]["ref"].as_str().map(str::to_owned);
+    imports.iter().filter_map(image).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(texts: &[(&str, &str)]) -> Result<Options> {
+    fn parse(attrs: &[(&str, &str)]) -> Result<Options> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Options::read(texts.iter().map(owned).collect())
+        Options::parse(attrs.iter().map(owned).collect())
     }
 
     #[test]
-    fn a_request_is_read_as_clients_write_it() {
-        let options = read(&[
+    fn parses_client_options() {
+        let options = parse(&[
             ("build-arg:A", "1"),
             ("context:alpine:latest", "docker-image://mine:3"),
             ("context:src::linux/amd64", "local:src"),
@@ -250,22 +255,22 @@ mod tests {
         assert_eq!(request.settings.hosts[1], ("me".into(), "host-gateway".into()));
         assert_eq!((request.ulimits[0].soft, request.ulimits[0].hard), (10, u64::MAX));
         assert_eq!(request.cache_from, ["r/c"]);
-        let name = |text: &str, platform| Name { text: text.to_owned(), platform };
+        let name = |text: &str, platform| ContextName { text: text.to_owned(), platform };
         let amd64: Platform = "linux/amd64".parse().unwrap();
         assert_eq!(
             options.contexts,
             [
                 (name("alpine", None), Source::Image("mine:3".into())),
                 (name("base", None), Source::Input("0-base".into())),
-                (name("src", Some(amd64.clone())), Source::Folder("src".into())),
+                (name("src", Some(amd64.clone())), Source::Dir("src".into())),
             ]
         );
         assert_eq!((options.platforms.len(), &options.platforms[0]), (2, &amd64));
     }
 
     #[test]
-    fn what_is_not_built_is_refused_by_name() {
-        for (name, value, why) in [
+    fn rejects_unsupported_options() {
+        for (name, value, expected) in [
             ("cgroup-parent", "x", "cgroup-parent"),
             ("attest:sbom", "", "attest:sbom"),
             ("context:a", "oci-layout://b", "oci-layout://b"),
@@ -274,8 +279,8 @@ mod tests {
             ("requestid", "frontend.lint", "--check"),
             ("force-network-mode", "mine", "mine"),
         ] {
-            let error = read(&[(name, value)]).err().unwrap().to_string();
-            assert!(error.contains(why), "{name}: {error}");
+            let error = parse(&[(name, value)]).err().unwrap().to_string();
+            assert!(error.contains(expected), "{name}: {error}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::proto::Timestamp;
 use crate::proto::control::{StatusResponse, Vertex, VertexLog, VertexStatus, VertexWarning};
 
 /// Messages that wait for the client. Then the build waits too.
-const QUEUE: usize = 1024;
+const STATUS_QUEUE_SIZE: usize = 1024;
 
 /// Most bytes of a thing's output: clients keep all of it. BuildKit has the same limit, and says so in the same words.
 const MAX_OUTPUT: usize = 2 << 20;
@@ -28,31 +28,31 @@ pub struct Progress {
 
 impl Progress {
     pub fn new(build: &str) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE);
+        let (sender, receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
         let (sender, receiver) = (Mutex::new(Some(sender)), Mutex::new(Some(receiver)));
         Self { build: build.to_owned(), sender, receiver }
     }
 
     /// All that is told from the beginning to the end. `None` if somebody listens already.
-    pub fn listen(&self) -> Option<mpsc::Receiver<StatusResponse>> {
+    pub fn subscribe(&self) -> Option<mpsc::Receiver<StatusResponse>> {
         self.receiver.lock().take()
     }
 
     /// Ends it: clients wait for that.
-    pub fn end(&self) {
+    pub fn close(&self) {
         self.sender.lock().take();
     }
 
     /// Begins something that people know by this name.
-    pub async fn begin(&self, name: &str) -> Task<'_> {
+    pub async fn start(&self, name: &str) -> Task<'_> {
         let vertex = Vertex {
             digest: self.id(name),
             name: name.to_owned(),
             started: now(),
             ..Vertex::default()
         };
-        let task = Task { progress: self, vertex, left: MAX_OUTPUT };
-        task.show().await;
+        let task = Task { progress: self, vertex, remaining: MAX_OUTPUT };
+        task.publish().await;
         task
     }
 
@@ -62,7 +62,7 @@ impl Progress {
         let warning =
             VertexWarning { vertex, level: 1, short: text.into(), ..VertexWarning::default() };
         let warnings = vec![warning];
-        self.tell(StatusResponse { warnings, ..StatusResponse::default() }).await;
+        self.send(StatusResponse { warnings, ..StatusResponse::default() }).await;
     }
 
     /// The digest by which clients know something.
@@ -71,11 +71,11 @@ impl Progress {
         format!("sha256:{}", hex::encode(hash))
     }
 
-    async fn tell(&self, message: StatusResponse) {
+    async fn send(&self, message: StatusResponse) {
         let Some(sender) = self.sender.lock().clone() else { return };
-        let is_heard = self.receiver.lock().is_none();
+        let is_subscribed = self.receiver.lock().is_none();
         // A client that does not listen does not hold the build up, neither before nor after it has.
-        if is_heard {
+        if is_subscribed {
             let _ = sender.send(message).await;
         } else {
             let _ = sender.try_send(message);
@@ -89,37 +89,37 @@ pub struct Task<'a> {
     progress: &'a Progress,
     vertex: Vertex,
     /// Bytes of output that are still told.
-    left: usize,
+    remaining: usize,
 }
 
 impl Task<'_> {
-    async fn show(&self) {
+    async fn publish(&self) {
         let vertexes = vec![self.vertex.clone()];
-        self.progress.tell(StatusResponse { vertexes, ..StatusResponse::default() }).await;
+        self.progress.send(StatusResponse { vertexes, ..StatusResponse::default() }).await;
     }
 
     /// Notes that it was done before.
-    pub fn is_cached(&mut self) {
+    pub fn set_cached(&mut self) {
         self.vertex.cached = true;
     }
 
     /// Adds to its output, up to a limit.
     pub async fn log(&mut self, stream: LogStream, mut msg: Vec<u8>) {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return;
         }
-        if msg.len() >= self.left {
-            msg.truncate(self.left);
+        if msg.len() >= self.remaining {
+            msg.truncate(self.remaining);
             msg.extend(CLIPPED);
         }
-        self.left = self.left.saturating_sub(msg.len());
+        self.remaining = self.remaining.saturating_sub(msg.len());
         let stream = if stream == LogStream::Stderr { 2 } else { 1 };
         let log = VertexLog { vertex: self.vertex.digest.clone(), timestamp: now(), stream, msg };
-        self.progress.tell(StatusResponse { logs: vec![log], ..StatusResponse::default() }).await;
+        self.progress.send(StatusResponse { logs: vec![log], ..StatusResponse::default() }).await;
     }
 
     /// Says that a part of it is done; `current` are the bytes that this has taken.
-    pub async fn part(&self, name: String, current: u64) {
+    pub async fn report_status(&self, name: String, current: u64) {
         let status = VertexStatus {
             id: name,
             vertex: self.vertex.digest.clone(),
@@ -130,15 +130,15 @@ impl Task<'_> {
             ..VertexStatus::default()
         };
         let statuses = vec![status];
-        self.progress.tell(StatusResponse { statuses, ..StatusResponse::default() }).await;
+        self.progress.send(StatusResponse { statuses, ..StatusResponse::default() }).await;
     }
 
     /// Ends it, and hands on what has come of it.
-    pub async fn end<T, E: std::fmt::Display>(mut self, made: Result<T, E>) -> Result<T, E> {
+    pub async fn finish<T, E: std::fmt::Display>(mut self, result: Result<T, E>) -> Result<T, E> {
         self.vertex.completed = now();
-        self.vertex.error = made.as_ref().err().map(E::to_string).unwrap_or_default();
-        self.show().await;
-        made
+        self.vertex.error = result.as_ref().err().map(E::to_string).unwrap_or_default();
+        self.publish().await;
+        result
     }
 }
 

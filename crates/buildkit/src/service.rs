@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use swarm_build::Builder;
+use swarm_builder::Builder;
 
-use crate::directory::Directory;
-use crate::folders::Folders;
+use crate::context_cache::ContextCache;
 use crate::job::Job;
+use crate::rendezvous::Rendezvous;
 use crate::session::Session;
 
 /// Is told the id of each image that gets a name, and that name without its tag.
-pub type Named = Box<dyn Fn(&str, &str) + Send + Sync>;
+pub type TagCallback = Box<dyn Fn(&str, &str) + Send + Sync>;
 
 pub struct Service {
     pub builder: Builder,
-    pub named: Named,
-    pub sessions: Arc<Directory<Arc<Session>>>,
-    pub jobs: Arc<Directory<Arc<Job>>>,
-    pub folders: Folders,
+    pub on_tag: TagCallback,
+    pub sessions: Arc<Rendezvous<Arc<Session>>>,
+    pub jobs: Arc<Rendezvous<Arc<Job>>>,
+    pub context_cache: ContextCache,
 }

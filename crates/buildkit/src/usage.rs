@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use swarm_build::Usage;
+use swarm_builder::Usage;
 
 use crate::error::{BuildkitError, Result};
 use crate::proto::Timestamp;
@@ -14,41 +14,42 @@ const NANOS: i64 = 1_000_000_000;
 
 /// All that is kept and passes these filters.
 pub async fn list(service: &Service, filters: &[String]) -> Result<Vec<UsageRecord>> {
-    let ids = ids(filters)?;
-    let all = service.builder.usage().await?;
-    Ok(all.into_iter().filter(|usage| is_named(usage, &ids)).map(record).collect())
+    let ids = id_prefixes(filters)?;
+    let records = service.builder.usage().await?;
+    Ok(records.into_iter().filter(|usage| matches_ids(usage, &ids)).map(record).collect())
 }
 
 /// Removes what nobody needs, and gives what it was.
 pub async fn prune(service: &Service, request: &PruneRequest) -> Result<Vec<UsageRecord>> {
-    let ids = ids(&request.filter)?;
+    let ids = id_prefixes(&request.filter)?;
     let age = u64::try_from(request.keep_duration / NANOS).unwrap_or(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
-    let passes = |usage: &Usage| {
+    let should_prune = |usage: &Usage| {
         (request.all || !usage.is_shared)
-            && usage.used.saturating_add(age) <= now
-            && is_named(usage, &ids)
+            && usage.last_used.saturating_add(age) <= now
+            && matches_ids(usage, &ids)
     };
     let before = service.builder.usage().await?;
-    service.folders.clear();
-    let keep = request.reserved_space.max(request.max_used_space);
-    let (removed, _) = match u64::try_from(keep) {
-        Ok(keep) if keep > 0 => service.builder.trim(keep).await?,
-        _ => service.builder.prune(passes).await?,
+    service.context_cache.clear();
+    let max_size = request.reserved_space.max(request.max_used_space);
+    let (removed, _) = match u64::try_from(max_size) {
+        Ok(max_size) if max_size > 0 => service.builder.trim(max_size).await?,
+        _ => service.builder.prune(should_prune).await?,
     };
     Ok(before.into_iter().filter(|usage| removed.contains(&usage.id)).map(record).collect())
 }
 
 /// The beginnings of ids that filters name.
-fn ids(filters: &[String]) -> Result<Vec<String>> {
+fn id_prefixes(filters: &[String]) -> Result<Vec<String>> {
     let id = |filter: &String| {
         let id = filter.strip_prefix("id").map(|rest| rest.trim_start_matches(['=', '~', '^']));
-        id.map(str::to_owned).ok_or_else(|| BuildkitError::NotBuilt(format!("the filter {filter}")))
+        id.map(str::to_owned)
+            .ok_or_else(|| BuildkitError::Unsupported(format!("the filter {filter}")))
     };
     filters.iter().filter(|filter| !filter.is_empty()).map(id).collect()
 }
 
-fn is_named(usage: &Usage, ids: &[String]) -> bool {
+fn matches_ids(usage: &Usage, ids: &[String]) -> bool {
     ids.is_empty() || ids.iter().any(|id| usage.id.starts_with(id))
 }
 
@@ -57,13 +58,13 @@ fn record(usage: Usage) -> UsageRecord {
     let time = |seconds| Some(Timestamp { seconds: number(seconds), nanos: 0 });
     UsageRecord {
         id: usage.id,
-        mutable: usage.is_folder,
+        mutable: usage.is_cache_mount,
         size: number(usage.size),
         created_at: time(usage.created),
-        last_used_at: time(usage.used),
-        usage_count: number(usage.uses),
+        last_used_at: time(usage.last_used),
+        usage_count: number(usage.usage_count),
         description: usage.description,
-        record_type: if usage.is_folder { "exec.cachemount" } else { "regular" }.to_owned(),
+        record_type: if usage.is_cache_mount { "exec.cachemount" } else { "regular" }.to_owned(),
         shared: usage.is_shared,
         ..UsageRecord::default()
     }

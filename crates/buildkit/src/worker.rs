@@ -1,9 +1,9 @@
 //! What clients are told of the daemon before they build. It decides what they ask for, and what they do themselves.
 
-use swarm_build::platforms;
+use swarm_builder::platforms;
 use swarm_engine::image::Platform;
 
-use crate::options::HOST;
+use crate::options::HOST_GATEWAY_IP;
 use crate::proto::apicaps::ApiCap;
 use crate::proto::llb;
 use crate::proto::types::{BuildkitVersion, WorkerRecord};
@@ -14,10 +14,10 @@ const VERSION: &str = "v0.25.1+swarmd";
 const HOST_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 /// Names the store of snapshots. Only of a daemon that has one do clients ask for several platforms and for archives of images,
 /// and have it push.
-const STORE_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
-const STORE: &str = "overlayfs";
+const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
+const SNAPSHOTTER: &str = "overlayfs";
 /// What may be asked of a build. Clients take none for the oldest set.
-const OF_BUILDS: [&str; 10] = [
+const GATEWAY_CAPS: [&str; 10] = [
     "solve.base",
     "return",
     "returnmap",
@@ -29,7 +29,7 @@ const OF_BUILDS: [&str; 10] = [
     "gateway.solve.metadata",
     "gateway.warnings",
 ];
-const OF_GRAPHS: [&str; 1] = ["exporter.multiple"];
+const LLB_CAPS: [&str; 1] = ["exporter.multiple"];
 
 pub fn version() -> BuildkitVersion {
     BuildkitVersion {
@@ -41,15 +41,15 @@ pub fn version() -> BuildkitVersion {
 
 /// The only worker there is: this node.
 pub async fn record() -> WorkerRecord {
-    let told = |Platform { os, architecture, variant }| {
+    let to_proto = |Platform { os, architecture, variant }| {
         let variant = variant.unwrap_or_default();
         llb::Platform { os, architecture, variant, ..llb::Platform::default() }
     };
-    let labels = [(HOST_LABEL, HOST), (STORE_LABEL, STORE)];
+    let labels = [(HOST_LABEL, HOST_GATEWAY_IP), (SNAPSHOTTER_LABEL, SNAPSHOTTER)];
     WorkerRecord {
         id: "swarmd".to_owned(),
         labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-        platforms: platforms().await.into_iter().map(told).collect(),
+        platforms: platforms().await.into_iter().map(to_proto).collect(),
         buildkit_version: Some(version()),
         ..WorkerRecord::default()
     }
@@ -58,9 +58,9 @@ pub async fn record() -> WorkerRecord {
 /// What may be asked of a build, and of a graph of operations.
 pub fn capabilities() -> [Vec<ApiCap>; 2] {
     let enabled = |names: &[&str]| {
-        let one =
+        let capability =
             |name: &&str| ApiCap { id: (*name).to_owned(), enabled: true, ..ApiCap::default() };
-        names.iter().map(one).collect()
+        names.iter().map(capability).collect()
     };
-    [enabled(&OF_BUILDS), enabled(&OF_GRAPHS)]
+    [enabled(&GATEWAY_CAPS), enabled(&LLB_CAPS)]
 }

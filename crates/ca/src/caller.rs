@@ -42,7 +42,7 @@ pub enum Caller {
 }
 
 /// The organisational unit of `role` in a certificate.
-pub(crate) fn unit_of(role: NodeRole) -> &'static str {
+pub(crate) fn node_unit(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Manager => MANAGER_UNIT,
         NodeRole::Worker => WORKER_UNIT,
@@ -50,7 +50,7 @@ pub(crate) fn unit_of(role: NodeRole) -> &'static str {
 }
 
 /// The organisational unit of a client with this role.
-pub(crate) fn unit_of_client(role: ClientRole) -> &'static str {
+pub(crate) fn client_unit(role: ClientRole) -> &'static str {
     match role {
         ClientRole::Admin => ADMIN_UNIT,
         ClientRole::Operator => OPERATOR_UNIT,
@@ -60,14 +60,14 @@ pub(crate) fn unit_of_client(role: ClientRole) -> &'static str {
 
 /// Reads the caller from the certificates of a connection. TLS has already verified the chain against the root; this checks
 /// that the certificate belongs to `cluster_id`.
-pub fn caller_of(
+pub fn identify_caller(
     certificates: Option<&[CertificateDer<'_>]>,
     cluster_id: &str,
 ) -> Result<Caller, CaError> {
     let Some(leaf) = certificates.and_then(|chain| chain.first()) else {
         return Ok(Caller::Anonymous);
     };
-    let subject = Subject::of(leaf)?;
+    let subject = Subject::from_der(leaf)?;
     if subject.cluster_id != cluster_id {
         return Err(CaError::malformed(
             "peer certificate",
@@ -92,11 +92,11 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    pub fn of(der: &[u8]) -> Result<Self, CaError> {
+    pub fn from_der(der: &[u8]) -> Result<Self, CaError> {
         let (_, certificate) = X509Certificate::from_der(der)
             .map_err(|e| CaError::malformed("node certificate", e))?;
         let name = certificate.subject();
-        let unit = text(name.iter_organizational_unit().next());
+        let unit = attribute_value(name.iter_organizational_unit().next());
         let role = match unit.as_str() {
             MANAGER_UNIT => NodeRole::Manager,
             WORKER_UNIT => NodeRole::Worker,
@@ -108,7 +108,7 @@ impl Subject {
         Ok(Self {
             node_id: common_name(name),
             role,
-            cluster_id: text(name.iter_organization().next()),
+            cluster_id: attribute_value(name.iter_organization().next()),
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
         })
@@ -116,10 +116,12 @@ impl Subject {
 }
 
 fn common_name(name: &X509Name<'_>) -> String {
-    text(name.iter_common_name().next())
+    attribute_value(name.iter_common_name().next())
 }
 
 /// The text of an attribute of a name; empty without it.
-pub(crate) fn text(attribute: Option<&x509_parser::prelude::AttributeTypeAndValue<'_>>) -> String {
+pub(crate) fn attribute_value(
+    attribute: Option<&x509_parser::prelude::AttributeTypeAndValue<'_>>,
+) -> String {
     attribute.and_then(|a| a.as_str().ok()).unwrap_or_default().to_owned()
 }

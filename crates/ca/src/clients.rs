@@ -28,14 +28,14 @@ use swarm_api::ApiClient;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::CaError;
-use crate::caller::{ADMIN_UNIT, OPERATOR_UNIT, VIEWER_UNIT, text};
-use crate::digest::digest_of;
-use crate::identity::certified;
+use crate::caller::{ADMIN_UNIT, OPERATOR_UNIT, VIEWER_UNIT, attribute_value};
+use crate::digest::der_digest;
+use crate::identity::certified_key;
 use crate::root::BACKDATE;
-use crate::trust::{only_tls13, provider};
+use crate::trust::{provider, tls12_error};
 
-pub use browser::signer;
-pub use connection::{ClientConnection, ClientInfo, see_off};
+pub use browser::verify_signature;
+pub use connection::{ClientConnection, ClientInfo, close_gracefully};
 pub use files::ClientFiles;
 
 /// Names of protocols in TLS (RFC 7301). The first that a client also has is taken: tools that speak both get Docker's API,
@@ -52,9 +52,9 @@ pub type FindClient = dyn Fn(&str) -> Option<ApiClient> + Send + Sync;
 pub struct ApiTls {
     config: Arc<ServerConfig>,
     /// The same, for a port where clients may also prove themselves by something else.
-    lenient: Arc<ServerConfig>,
+    optional_auth: Arc<ServerConfig>,
     /// For browsers, which show no certificate.
-    browsers: Arc<ServerConfig>,
+    browser_config: Arc<ServerConfig>,
     certified: Arc<CertifiedKey>,
     /// Half of its certificate's life is over by then.
     pub renew_at: SystemTime,
@@ -67,31 +67,31 @@ impl ApiTls {
         key_pem: &str,
         find: Arc<FindClient>,
     ) -> Result<Self, CaError> {
-        let broken = |e: &dyn std::fmt::Display| CaError::malformed("certificate of the API", e);
-        let certified = certified(certificate_pem, key_pem)?;
-        let leaf = certified.end_entity_cert().map_err(|e| broken(&e))?;
-        let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| broken(&e))?;
-        let cluster_id = text(parsed.subject().iter_organization().next());
-        let at = |time: i64| UNIX_EPOCH + Duration::from_secs(time.try_into().unwrap_or(0));
-        let issued = at(parsed.validity().not_before.timestamp()) + BACKDATE;
-        let end = at(parsed.validity().not_after.timestamp());
+        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("certificate of the API", e);
+        let certified = certified_key(certificate_pem, key_pem)?;
+        let leaf = certified.end_entity_cert().map_err(|e| malformed(&e))?;
+        let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| malformed(&e))?;
+        let cluster_id = attribute_value(parsed.subject().iter_organization().next());
+        let to_time = |time: i64| UNIX_EPOCH + Duration::from_secs(time.try_into().unwrap_or(0));
+        let issued = to_time(parsed.validity().not_before.timestamp()) + BACKDATE;
+        let end = to_time(parsed.validity().not_after.timestamp());
         let renew_at = issued + end.duration_since(issued).unwrap_or_default() / 2;
         let (certified, provider) = (Arc::new(certified), provider());
         let config = |is_mandatory| {
             let (find, cluster_id) = (find.clone(), cluster_id.clone());
             let verifier =
                 ClientVerifier { find, cluster_id, is_mandatory, provider: provider.clone() };
-            server_config(verifier, certified.clone()).map_err(|e| broken(&e))
+            server_config(verifier, certified.clone()).map_err(|e| malformed(&e))
         };
-        let browsers = Arc::new(browser::config(certified.clone())?);
-        let (config, lenient) = (config(true)?, config(false)?);
-        Ok(Self { config, lenient, browsers, certified, renew_at })
+        let browser_config = Arc::new(browser::config(certified.clone())?);
+        let (config, optional_auth) = (config(true)?, config(false)?);
+        Ok(Self { config, optional_auth, browser_config, certified, renew_at })
     }
 
     /// The TLS of a port that also lets in who shows no certificate. A wrong one is refused all the same.
     #[must_use]
-    pub fn without_certificates(&self) -> Self {
-        Self { config: self.lenient.clone(), ..self.clone() }
+    pub fn with_optional_client_auth(&self) -> Self {
+        Self { config: self.optional_auth.clone(), ..self.clone() }
     }
 }
 
@@ -121,15 +121,15 @@ struct ClientVerifier {
 
 impl ClientVerifier {
     /// Why a certificate is refused that is not on the list. Clients show its name to their users.
-    fn refusal(&self, leaf: &CertificateDer<'_>) -> CertificateError {
+    fn rejection_reason(&self, leaf: &CertificateDer<'_>) -> CertificateError {
         let Ok((_, parsed)) = X509Certificate::from_der(leaf) else {
             return CertificateError::BadEncoding;
         };
         let subject = parsed.subject();
-        if text(subject.iter_organization().next()) != self.cluster_id {
+        if attribute_value(subject.iter_organization().next()) != self.cluster_id {
             return CertificateError::UnknownIssuer;
         }
-        match text(subject.iter_organizational_unit().next()).as_str() {
+        match attribute_value(subject.iter_organizational_unit().next()).as_str() {
             ADMIN_UNIT | OPERATOR_UNIT | VIEWER_UNIT => CertificateError::Revoked,
             // That of a node.
             _ => CertificateError::ApplicationVerificationFailure,
@@ -152,9 +152,9 @@ impl ClientCertVerifier for ClientVerifier {
         _intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let client = (self.find)(&digest_of(leaf)).ok_or_else(|| self.refusal(leaf))?;
-        let end = client.expires_at.map_or(0, |end| end.seconds);
-        if i64::try_from(now.as_secs()).unwrap_or(i64::MAX) >= end {
+        let client = (self.find)(&der_digest(leaf)).ok_or_else(|| self.rejection_reason(leaf))?;
+        let expires_at = client.expires_at.map_or(0, |expires_at| expires_at.seconds);
+        if i64::try_from(now.as_secs()).unwrap_or(i64::MAX) >= expires_at {
             return Err(CertificateError::Expired.into());
         }
         Ok(ClientCertVerified::assertion())
@@ -166,7 +166,7 @@ impl ClientCertVerifier for ClientVerifier {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(only_tls13())
+        Err(tls12_error())
     }
 
     fn verify_tls13_signature(

@@ -15,7 +15,7 @@ use tonic::transport::server::Connected;
 
 use crate::clients::ClientConnection;
 use crate::open_connections::OpenConnection;
-use crate::{CaError, Caller, Credentials, caller_of};
+use crate::{CaError, Caller, Credentials, identify_caller};
 
 /// Time for a client's handshake, after which its connection is dropped.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,16 +36,16 @@ impl Connection {
             .map_err(|_| CaError::Handshake("timed out".into()))?
             .map_err(|e| CaError::Handshake(e.to_string()))?;
         let certificates = stream.get_ref().1.peer_certificates();
-        let caller = caller_of(certificates, &credentials.identity().cluster_id)?;
+        let caller = identify_caller(certificates, &credentials.identity().cluster_id)?;
         let chain = certificates.unwrap_or_default().iter().map(|c| c.clone().into_owned());
-        let open = credentials.open_connections().enter(caller.clone(), chain.collect());
+        let open = credentials.open_connections().register(caller.clone(), chain.collect());
         Ok(Self { stream, caller, open })
     }
 
     /// The result of reading and writing after this side has closed the connection.
-    fn ended(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
-        let ended = self.open.poll_ended(cx).is_ready();
-        ended.then(|| io::Error::new(io::ErrorKind::ConnectionAborted, "the caller is refused"))
+    fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
+        let is_closed = self.open.poll_closed(cx).is_ready();
+        is_closed.then(|| io::Error::new(io::ErrorKind::ConnectionAborted, "the caller is refused"))
     }
 }
 
@@ -98,5 +98,5 @@ macro_rules! delegate_io {
     };
 }
 
-delegate_io!(Connection, stream, ended);
-delegate_io!(ClientConnection, stream, ended);
+delegate_io!(Connection, stream, poll_aborted);
+delegate_io!(ClientConnection, stream, poll_aborted);

@@ -24,7 +24,7 @@ use tower::service_fn;
 
 use crate::caller::MANAGER_UNIT;
 use crate::open_connections::OpenConnections;
-use crate::trust::{Times, Verifier, provider};
+use crate::trust::{TimeCheck, Verifier, provider};
 use crate::{CaError, Caller, Identity};
 
 /// Time to connect: longer than a handshake over a bad line, shorter than an election.
@@ -63,18 +63,17 @@ impl Credentials {
     /// closed.
     pub fn replace(&self, identity: Identity) {
         let trust = identity.trust();
-        let before = self.shared.swap(Arc::new(identity));
+        let previous = self.shared.swap(Arc::new(identity));
         self.changes.send_replace(());
-        if before.trust().digests() != trust.digests() {
-            self.open.close(|_, chain| {
-                !chain.is_empty() && trust.verify_apart_from_time(chain).is_err()
-            });
+        if previous.trust().digests() != trust.digests() {
+            self.open
+                .close(|_, chain| !chain.is_empty() && trust.verify_ignoring_time(chain).is_err());
         }
     }
 
     /// Closes the accepted connections of `unwanted` callers and returns their number.
-    pub fn disconnect(&self, unwanted: impl Fn(&Caller) -> bool) -> usize {
-        self.open.close(|caller, _| unwanted(caller))
+    pub fn disconnect(&self, should_close: impl Fn(&Caller) -> bool) -> usize {
+        self.open.close(|caller, _| should_close(caller))
     }
 
     /// The connections that were accepted and are open.
@@ -127,7 +126,7 @@ impl Credentials {
 
 /// Verifies members of the identity's cluster, by its clock and roots.
 fn verifier(identity: &Identity) -> Arc<Verifier> {
-    let times = Times::Corrected(identity.clock_offset());
+    let times = TimeCheck::Corrected(identity.clock_offset());
     Arc::new(Verifier::new(identity.trust(), times, Some(&identity.cluster_id)))
 }
 
@@ -163,13 +162,13 @@ pub(crate) fn connect_lazily(
         let (target, name, tls) = (target.clone(), name.clone(), tls.clone());
         async move {
             let connected = timeout(CONNECT_TIMEOUT, connect(&target, name, tls())).await;
-            connected.unwrap_or_else(|_| Err(no_answer())).map(TokioIo::new)
+            connected.unwrap_or_else(|_| Err(timeout_error())).map(TokioIo::new)
         }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
-fn no_answer() -> io::Error {
+fn timeout_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_TIMEOUT:?}"))
 }
 

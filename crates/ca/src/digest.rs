@@ -10,14 +10,14 @@ use crate::CaError;
 pub(crate) const LENGTH: usize = 50;
 
 /// The digest of a certificate.
-pub(crate) fn digest_of(certificate: &CertificateDer<'_>) -> String {
+pub(crate) fn der_digest(certificate: &CertificateDer<'_>) -> String {
     base36(digest(&SHA256, certificate).as_ref())
 }
 
 /// The digest of the first certificate in `pem`.
-pub fn digest_of_pem(pem: &str) -> Result<String, CaError> {
+pub fn pem_digest(pem: &str) -> Result<String, CaError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
-    certificate.map(|der| digest_of(&der)).map_err(|e| CaError::malformed("certificate", e))
+    certificate.map(|der| der_digest(&der)).map_err(|e| CaError::malformed("certificate", e))
 }
 
 /// 32 bytes as a number in base 36, zero-padded to 50 characters.
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_is_its_number_in_base_36() {
+    fn encodes_digest_in_base36() {
         assert_eq!(base36(&[0; 32]), "0".repeat(50));
         let mut bytes = [0; 32];
         bytes[31] = 37;

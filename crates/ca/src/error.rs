@@ -7,10 +7,10 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// A certificate, key or request that cannot be read or signed: fix the input.
-    #[error("{what}: {reason}")]
+    #[error("{context}: {reason}")]
     Malformed {
         /// What was read or made.
-        what: &'static str,
+        context: &'static str,
         /// Why it failed.
         reason: String,
     },
@@ -22,16 +22,16 @@ pub enum CaError {
     Locked,
     /// The remote's root is not the one that the token names: wrong address or wrong token.
     #[error(
-        "the root certificate of {addr} does not match the join token (token {wanted}, remote \
-         {found}): check the address, and take a fresh token with join-token"
+        "the root certificate of {addr} does not match the join token (token {expected}, remote \
+         {actual}): check the address, and take a fresh token with join-token"
     )]
-    WrongRoot {
+    RootMismatch {
         /// Who answered.
         addr: String,
         /// Digest in the token.
-        wanted: String,
+        expected: String,
         /// Digest of what was shown.
-        found: String,
+        actual: String,
     },
     /// The remote did not answer: check address and network, then try again.
     #[error("cannot reach {addr}: {reason}")]
@@ -50,7 +50,7 @@ pub enum CaError {
 }
 
 impl CaError {
-    pub(crate) fn malformed(what: &'static str, reason: impl ToString) -> Self {
-        Self::Malformed { what, reason: reason.to_string() }
+    pub(crate) fn malformed(context: &'static str, reason: impl ToString) -> Self {
+        Self::Malformed { context, reason: reason.to_string() }
     }
 }

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use crate::caller::Subject;
 use crate::root::BACKDATE;
-use crate::trust::{MAX_SKEW, Trust, chain_of, offset};
+use crate::trust::{MAX_SKEW, TrustStore, offset, parse_chain};
 use crate::{CaError, WrapKey};
 
 const CERTIFICATE: &str = "node certificate";
@@ -63,7 +63,7 @@ pub struct Identity {
     /// When this node received it, by its own clock.
     pub received_at: SystemTime,
     certified: Arc<CertifiedKey>,
-    trust: Arc<Trust>,
+    trust: Arc<TrustStore>,
 }
 
 impl Identity {
@@ -73,12 +73,13 @@ impl Identity {
         key_pem: Zeroizing<String>,
         root_pem: String,
     ) -> Result<Self, CaError> {
-        let certified = certified(&certificate_pem, &key_pem)?;
+        let certified = certified_key(&certificate_pem, &key_pem)?;
         let leaf = certified.end_entity_cert().map_err(|e| CaError::malformed(CERTIFICATE, e))?;
-        let subject = Subject::of(leaf)?;
-        let trust = Trust::of(&root_pem)?;
-        let at = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
-        let not_before = at(subject.not_before);
+        let subject = Subject::from_der(leaf)?;
+        let trust = TrustStore::from_pem(&root_pem)?;
+        let to_time =
+            |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
+        let not_before = to_time(subject.not_before);
         Ok(Self {
             node_id: subject.node_id,
             role: subject.role,
@@ -87,7 +88,7 @@ impl Identity {
             key_pem,
             root_pem,
             not_before,
-            not_after: at(subject.not_after),
+            not_after: to_time(subject.not_after),
             received_at: not_before + BACKDATE,
             certified: Arc::new(certified),
             trust: Arc::new(trust),
@@ -97,29 +98,29 @@ impl Identity {
     /// The same identity, received at `local` by this node's clock, which tells how far this clock differs from the
     /// managers'.
     #[must_use]
-    pub fn received(mut self, local: SystemTime) -> Self {
+    pub fn with_received_at(mut self, local: SystemTime) -> Self {
         self.received_at = local;
         self
     }
 
     /// The same identity with other trusted roots.
     pub fn with_roots(&self, root_pem: &str) -> Result<Self, CaError> {
-        let trust = Arc::new(Trust::of(root_pem)?);
+        let trust = Arc::new(TrustStore::from_pem(root_pem)?);
         Ok(Self { root_pem: root_pem.to_owned(), trust, ..self.clone() })
     }
 
     /// Accepts `next`, a manager's answer to this node's request, if it is for the same node of the same cluster, and
     /// signed by a trusted root.
-    pub fn succeeded_by(&self, next: Identity) -> Result<Identity, CaError> {
+    pub fn validate_renewal(&self, next: Identity) -> Result<Identity, CaError> {
         if (&next.node_id, &next.cluster_id) != (&self.node_id, &self.cluster_id) {
-            let text = format!(
+            let message = format!(
                 "it is for node {} of swarm {}, this is node {} of swarm {}",
                 next.node_id, next.cluster_id, self.node_id, self.cluster_id
             );
-            return Err(CaError::malformed(CERTIFICATE, text));
+            return Err(CaError::malformed(CERTIFICATE, message));
         }
-        let unknown = |e| CaError::malformed(CERTIFICATE, e);
-        next.trust.verify_apart_from_time(&next.certified.cert).map_err(unknown)?;
+        let untrusted = |e| CaError::malformed(CERTIFICATE, e);
+        next.trust.verify_ignoring_time(&next.certified.cert).map_err(untrusted)?;
         Ok(next)
     }
 
@@ -129,17 +130,17 @@ impl Identity {
     }
 
     /// Time at which it must be renewed: after `share` of its life, by this node's clock.
-    pub fn age_at(&self, share: f64) -> SystemTime {
-        let life = self.not_after.duration_since(self.issued_at()).unwrap_or_default();
+    pub fn renewal_time(&self, fraction: f64) -> SystemTime {
+        let lifetime = self.not_after.duration_since(self.issued_at()).unwrap_or_default();
         // A copied file has a later time of receipt.
-        self.received_at.min(self.issued_at() + MAX_SKEW) + life.mul_f64(share)
+        self.received_at.min(self.issued_at() + MAX_SKEW) + lifetime.mul_f64(fraction)
     }
 
     /// Whether it has expired, as this node sees it at `local`.
     pub fn is_expired(&self, local: SystemTime) -> bool {
-        let ahead = self.clock_offset();
-        let beyond = Duration::from_secs(ahead.unsigned_abs());
-        let end = if ahead < 0 { self.not_after - beyond } else { self.not_after + beyond };
+        let offset = self.clock_offset();
+        let skew = Duration::from_secs(offset.unsigned_abs());
+        let end = if offset < 0 { self.not_after - skew } else { self.not_after + skew };
         local > end
     }
 
@@ -168,14 +169,14 @@ impl Identity {
         Arc::clone(&self.certified)
     }
 
-    pub(crate) fn trust(&self) -> Arc<Trust> {
+    pub(crate) fn trust(&self) -> Arc<TrustStore> {
         Arc::clone(&self.trust)
     }
 
     /// Reads it from `dir`; `None` if this node has none yet. A locked key is an error.
     pub fn load(dir: &Path) -> Result<Option<Self>, CaError> {
         match Self::load_locked(dir, &[])? {
-            Some(StoredIdentity::Open(identity)) => Ok(Some(*identity)),
+            Some(StoredIdentity::Unlocked(identity)) => Ok(Some(*identity)),
             Some(StoredIdentity::Locked(_)) => Err(CaError::Locked),
             None => Ok(None),
         }
@@ -208,19 +209,19 @@ impl Identity {
         let certificate = format!("{CERTIFICATE_START}{certificate}");
         let root = read(ROOT_FILE)?;
         let path = dir.join(NODE_FILE);
-        let written = fs::metadata(&path).and_then(|m| m.modified());
-        let written = written.map_err(|source| CaError::File { path, source })?;
+        let modified = fs::metadata(&path).and_then(|m| m.modified());
+        let modified = modified.map_err(|source| CaError::File { path, source })?;
         let open = |key: Zeroizing<String>| {
             let identity = Self::new(certificate.clone(), key, root.clone())?;
-            Ok(Some(StoredIdentity::Open(Box::new(identity.received(written)))))
+            Ok(Some(StoredIdentity::Unlocked(Box::new(identity.with_received_at(modified)))))
         };
-        let Some(wrapped) = unarmour(key) else {
+        let Some(wrapped) = dearmor(key) else {
             return open(Zeroizing::new(key.to_owned()));
         };
         let wrapped = wrapped?;
         let opened = keys.iter().find_map(|k| k.open(KEY_CONTEXT, &wrapped).ok());
         let Some(key) = opened else {
-            return CertificateSubject::of(&certificate)
+            return CertificateSubject::from_pem(&certificate)
                 .map(|subject| Some(StoredIdentity::Locked(subject)));
         };
         let malformed = |e| CaError::malformed("node key", e);
@@ -230,7 +231,7 @@ impl Identity {
     /// Writes only the trusted roots; the certificate's file keeps its time.
     pub fn save_roots(&self, dir: &Path) -> Result<(), CaError> {
         let path = dir.join(ROOT_FILE);
-        match swarm_room::save(&path, 0o644, self.root_pem.as_bytes()) {
+        match swarm_disk::write_atomic(&path, 0o644, self.root_pem.as_bytes()) {
             Ok(_) => Ok(()),
             Err(source) => Err(CaError::File { path, source }),
         }
@@ -243,10 +244,10 @@ impl Identity {
 
     /// Like [`Self::save`], with its key wrapped under `key`.
     pub fn save_locked(&self, dir: &Path, key: Option<&WrapKey>) -> Result<(), CaError> {
-        let failed = |path: &Path, source| CaError::File { path: path.to_owned(), source };
-        fs::create_dir_all(dir).map_err(|e| failed(dir, e))?;
+        let file_error = |path: &Path, source| CaError::File { path: path.to_owned(), source };
+        fs::create_dir_all(dir).map_err(|e| file_error(dir, e))?;
         let key = match key {
-            Some(key) => Zeroizing::new(armour(&key.wrap(KEY_CONTEXT, self.key_pem.as_bytes())?)),
+            Some(key) => Zeroizing::new(armor(&key.wrap(KEY_CONTEXT, self.key_pem.as_bytes())?)),
             None => self.key_pem.clone(),
         };
         let node = Zeroizing::new(format!("{}{}", *key, self.certificate_pem));
@@ -254,7 +255,8 @@ impl Identity {
             [(ROOT_FILE, self.root_pem.as_str(), 0o644), (NODE_FILE, node.as_str(), 0o600)]
         {
             let path = dir.join(name);
-            swarm_room::save(&path, mode, text.as_bytes()).map_err(|e| failed(&path, e))?;
+            swarm_disk::write_atomic(&path, mode, text.as_bytes())
+                .map_err(|e| file_error(&path, e))?;
         }
         Ok(())
     }
@@ -264,7 +266,7 @@ impl Identity {
 #[derive(Debug)]
 pub enum StoredIdentity {
     /// Ready to be used.
-    Open(Box<Identity>),
+    Unlocked(Box<Identity>),
     /// Its key is wrapped, and none of the given keys opens it.
     Locked(CertificateSubject),
 }
@@ -281,21 +283,21 @@ pub struct CertificateSubject {
 }
 
 impl CertificateSubject {
-    fn of(certificate_pem: &str) -> Result<Self, CaError> {
-        let chain = chain_of(certificate_pem)?;
+    fn from_pem(certificate_pem: &str) -> Result<Self, CaError> {
+        let chain = parse_chain(certificate_pem)?;
         let leaf = chain.first().ok_or_else(|| CaError::malformed(CERTIFICATE, "there is none"))?;
-        let Subject { node_id, role, cluster_id, .. } = Subject::of(leaf)?;
+        let Subject { node_id, role, cluster_id, .. } = Subject::from_der(leaf)?;
         Ok(Self { node_id, role, cluster_id })
     }
 }
 
 /// Encodes a wrapped key as text, to be stored in place of a plain one.
-fn armour(wrapped: &[u8]) -> String {
+fn armor(wrapped: &[u8]) -> String {
     format!("{LOCKED_START}\n{}\n{LOCKED_END}\n", STANDARD_NO_PAD.encode(wrapped))
 }
 
 /// The wrapped key in `text`; `None` if it is no wrapped one.
-fn unarmour(text: &str) -> Option<Result<Vec<u8>, CaError>> {
+fn dearmor(text: &str) -> Option<Result<Vec<u8>, CaError>> {
     let (_, rest) = text.split_once(LOCKED_START)?;
     let body = rest.split_once(LOCKED_END).map_or(rest, |(body, _)| body);
     let decoded = STANDARD_NO_PAD.decode(body.trim());
@@ -303,8 +305,8 @@ fn unarmour(text: &str) -> Option<Result<Vec<u8>, CaError>> {
 }
 
 /// Certificate chain and key for TLS. The decoded key is wiped after use.
-pub(crate) fn certified(certificate_pem: &str, key_pem: &str) -> Result<CertifiedKey, CaError> {
-    let chain = chain_of(certificate_pem)?;
+pub(crate) fn certified_key(certificate_pem: &str, key_pem: &str) -> Result<CertifiedKey, CaError> {
+    let chain = parse_chain(certificate_pem)?;
     let der = PrivateKeyDer::from_pem_slice(key_pem.as_bytes());
     // The parser's message could contain parts of the key.
     let der = der.map_err(|_| CaError::malformed("node key", "want a private key in PEM"))?;

@@ -13,43 +13,43 @@ use tonic::transport::Channel;
 
 use crate::caller::MANAGER_UNIT;
 use crate::credentials::{anonymous_tls, connect_lazily};
-use crate::trust::{MAX_SKEW, Times, Trust, Verifier, only_tls13, provider};
+use crate::trust::{MAX_SKEW, TimeCheck, TrustStore, Verifier, provider, tls12_error};
 use crate::{CaError, JoinToken, Root};
 
 /// Fetches the root of the cluster at `addr` and checks it against `token`. Nothing secret is sent. A cluster that is
 /// replacing its root shows both; the one that the token names counts.
 pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> {
-    let verifier = Arc::new(AnyServer(provider()));
+    let verifier = Arc::new(InsecureVerifier(provider()));
     let channel = connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))?;
     let unreachable = |status: tonic::Status| CaError::Unreachable {
         addr: addr.to_owned(),
-        reason: innermost(&status),
+        reason: root_cause(&status),
     };
-    let answer =
+    let response =
         NodeCaClient::new(channel).get_root_ca(GetRootCaRequest {}).await.map_err(unreachable)?;
-    let mut roots = Root::each_in(&answer.into_inner().certificate_pem)?;
+    let mut roots = Root::from_pem_bundle(&response.into_inner().certificate_pem)?;
     match roots.iter().position(|root| root.digest() == token.digest()) {
         Some(index) => Ok(roots.swap_remove(index)),
-        None => Err(CaError::WrongRoot {
+        None => Err(CaError::RootMismatch {
             addr: addr.to_owned(),
-            wanted: token.digest().to_owned(),
-            found: roots.first().map(Root::digest).unwrap_or_default(),
+            expected: token.digest().to_owned(),
+            actual: roots.first().map(Root::digest).unwrap_or_default(),
         }),
     }
 }
 
 /// A channel to a manager of the cluster with this `root`, without a client certificate.
 pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaError> {
-    let trust = Arc::new(Trust::of(root.certificate_pem())?);
+    let trust = Arc::new(TrustStore::from_pem(root.certificate_pem())?);
     // Accepts clocks that are ahead of the managers' by this much. Clocks that are behind need nothing, because
     // certificates are backdated.
-    let ahead = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
-    let verifier = Arc::new(Verifier::new(trust, Times::Corrected(ahead), None));
+    let max_offset = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
+    let verifier = Arc::new(Verifier::new(trust, TimeCheck::Corrected(max_offset), None));
     connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))
 }
 
 /// The innermost cause, such as "connection refused" instead of "transport error".
-fn innermost(status: &tonic::Status) -> String {
+fn root_cause(status: &tonic::Status) -> String {
     let mut cause: &dyn std::error::Error = status;
     while let Some(next) = cause.source() {
         cause = next;
@@ -59,9 +59,9 @@ fn innermost(status: &tonic::Status) -> String {
 
 /// Accepts any server: only for looking at a root whose digest is then checked.
 #[derive(Debug)]
-struct AnyServer(Arc<CryptoProvider>);
+struct InsecureVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
@@ -79,7 +79,7 @@ impl ServerCertVerifier for AnyServer {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(only_tls13())
+        Err(tls12_error())
     }
 
     fn verify_tls13_signature(

@@ -22,15 +22,18 @@ mod tests;
 mod token;
 mod trust;
 
-pub use caller::{Caller, caller_of};
-pub use clients::{ApiTls, ClientConnection, ClientFiles, ClientInfo, FindClient, see_off, signer};
+pub use caller::{Caller, identify_caller};
+pub use clients::{
+    ApiTls, ClientConnection, ClientFiles, ClientInfo, FindClient, close_gracefully,
+    verify_signature,
+};
 pub use connection::Connection;
 pub use credentials::Credentials;
-pub use digest::digest_of_pem;
+pub use digest::pem_digest;
 pub use error::CaError;
 pub use identity::{CertificateSubject, Identity, StoredIdentity, new_csr};
 pub use join::{anonymous_channel, fetch_root};
-pub use lock::{KeyTextError, RecoveryKey, UnlockKey, WrapKey, WrongKey};
+pub use lock::{ParseKeyError, RecoveryKey, UnlockKey, WrapKey, WrongKey};
 pub use recovery::{Claim, check as check_recovery, prove as prove_recovery, recovery_channel};
 pub use registry::registry_certificate;
 pub use root::{BACKDATE, Root};

@@ -16,18 +16,18 @@ use zeroize::Zeroizing;
 
 use crate::CaError;
 
-const KEY: usize = 32;
-const SALT: usize = 32;
+const KEY_LEN: usize = 32;
+const SALT_LEN: usize = 32;
 
 /// Why a text is not a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid key: want {prefix} and 43 characters")]
-pub struct KeyTextError {
+pub struct ParseKeyError {
     prefix: &'static str,
 }
 
-fn random() -> Result<[u8; KEY], CaError> {
-    let mut key = [0; KEY];
+fn random() -> Result<[u8; KEY_LEN], CaError> {
+    let mut key = [0; KEY_LEN];
     let failed = |_| CaError::malformed("key", "the random source of the system failed");
     rand::fill(&mut key).map_err(failed)?;
     Ok(key)
@@ -37,7 +37,7 @@ macro_rules! text_key {
     ($(#[$doc:meta])* $name:ident, $prefix:literal) => {
         $(#[$doc])*
         #[derive(Clone)]
-        pub struct $name(Zeroizing<[u8; KEY]>);
+        pub struct $name(Zeroizing<[u8; KEY_LEN]>);
 
         impl $name {
             /// A new one.
@@ -46,7 +46,7 @@ macro_rules! text_key {
             }
 
             /// The key with these bytes.
-            pub fn new(bytes: [u8; KEY]) -> Self {
+            pub fn new(bytes: [u8; KEY_LEN]) -> Self {
                 Self(Zeroizing::new(bytes))
             }
 
@@ -56,7 +56,7 @@ macro_rules! text_key {
             }
 
             /// The key itself.
-            pub fn bytes(&self) -> &[u8; KEY] {
+            pub fn bytes(&self) -> &[u8; KEY_LEN] {
                 &self.0
             }
         }
@@ -68,10 +68,10 @@ macro_rules! text_key {
         }
 
         impl FromStr for $name {
-            type Err = KeyTextError;
+            type Err = ParseKeyError;
 
-            fn from_str(text: &str) -> Result<Self, KeyTextError> {
-                let wrong = || KeyTextError { prefix: $prefix };
+            fn from_str(text: &str) -> Result<Self, ParseKeyError> {
+                let wrong = || ParseKeyError { prefix: $prefix };
                 let rest = text.trim().strip_prefix($prefix).ok_or_else(wrong)?;
                 let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(rest).map_err(|_| wrong())?);
                 Self::from_slice(&bytes).ok_or_else(wrong)
@@ -109,7 +109,7 @@ pub struct WrongKey;
 
 /// A key that wraps other secrets.
 #[derive(Clone)]
-pub struct WrapKey(Zeroizing<[u8; KEY]>);
+pub struct WrapKey(Zeroizing<[u8; KEY_LEN]>);
 
 impl Debug for WrapKey {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
@@ -140,11 +140,11 @@ impl WrapKey {
     }
 
     /// Wraps `plain`. The same `context`, which names the kind of secret, is needed to open it.
-    pub fn wrap(&self, context: &str, plain: &[u8]) -> Result<Vec<u8>, CaError> {
+    pub fn wrap(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>, CaError> {
         let failed = |_| CaError::malformed("secret", "it cannot be wrapped");
         let salt = random()?;
         let key = self.derive(&salt).map_err(|_| failed(WrongKey))?;
-        let mut body = plain.to_vec();
+        let mut body = plaintext.to_vec();
         key.seal_in_place_append_tag(nonce(), Aad::from(context.as_bytes()), &mut body)
             .map_err(|_| failed(WrongKey))?;
         Ok([&salt[..], &body].concat())
@@ -152,16 +152,16 @@ impl WrapKey {
 
     /// Opens a secret that [`Self::wrap`] made.
     pub fn open(&self, context: &str, wrapped: &[u8]) -> Result<Zeroizing<Vec<u8>>, WrongKey> {
-        let (salt, body) = wrapped.split_first_chunk::<SALT>().ok_or(WrongKey)?;
+        let (salt, body) = wrapped.split_first_chunk::<SALT_LEN>().ok_or(WrongKey)?;
         let mut body = Zeroizing::new(body.to_vec());
         let key = self.derive(salt)?;
-        let plain = key.open_in_place(nonce(), Aad::from(context.as_bytes()), &mut body);
-        let length = plain.map_err(|_| WrongKey)?.len();
+        let plaintext = key.open_in_place(nonce(), Aad::from(context.as_bytes()), &mut body);
+        let length = plaintext.map_err(|_| WrongKey)?.len();
         body.truncate(length);
         Ok(body)
     }
 
-    fn derive(&self, salt: &[u8; SALT]) -> Result<LessSafeKey, WrongKey> {
+    fn derive(&self, salt: &[u8; SALT_LEN]) -> Result<LessSafeKey, WrongKey> {
         let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(self.0.as_slice());
         let okm = secret.expand(&[b"swarm wrapped secret"], &AES_256_GCM).map_err(|_| WrongKey)?;
         Ok(LessSafeKey::new(UnboundKey::from(okm)))
@@ -178,21 +178,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_printing_and_parsing_and_is_not_in_debug_output() {
+    fn key_round_trips_and_debug_is_redacted() {
         let key = UnlockKey::generate().unwrap();
         let text = key.to_string();
         assert!(text.starts_with("SWMKEY-1-") && text.len() == 9 + 43, "{text}");
         assert_eq!(text.parse::<UnlockKey>().unwrap(), key);
         assert!(!format!("{key:?}").contains(&text[9..]));
-        let opens = RecoveryKey::generate().unwrap().to_string();
-        assert!(opens.parse::<UnlockKey>().is_err() && opens.parse::<RecoveryKey>().is_ok());
-        for bad in ["", "SWMKEY-1-", "SWMKEY-1-AAAA", &text[..50], &format!("{text}A")] {
-            assert!(bad.parse::<UnlockKey>().is_err(), "{bad}");
+        let recovery = RecoveryKey::generate().unwrap().to_string();
+        assert!(recovery.parse::<UnlockKey>().is_err() && recovery.parse::<RecoveryKey>().is_ok());
+        for invalid in ["", "SWMKEY-1-", "SWMKEY-1-AAAA", &text[..50], &format!("{text}A")] {
+            assert!(invalid.parse::<UnlockKey>().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_wrapped_secret_opens_with_its_key_as_what_it_is_and_whole() {
+    fn unwrap_requires_key_context_and_intact_data() {
         let key = WrapKey::generate().unwrap();
         let wrapped = key.wrap("data key", b"hunter2").unwrap();
         assert!(!wrapped.windows(7).any(|w| w == b"hunter2"));
@@ -200,9 +200,9 @@ mod tests {
         assert!(key.open("tls key", &wrapped).is_err());
         assert!(WrapKey::generate().unwrap().open("data key", &wrapped).is_err());
         for position in 0..wrapped.len() {
-            let mut damaged = wrapped.clone();
-            damaged[position] ^= 1;
-            assert!(key.open("data key", &damaged).is_err(), "{position}");
+            let mut corrupt = wrapped.clone();
+            corrupt[position] ^= 1;
+            assert!(key.open("data key", &corrupt).is_err(), "{position}");
         }
     }
 }

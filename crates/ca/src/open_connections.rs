@@ -18,60 +18,63 @@ pub(crate) struct OpenConnections(Arc<Mutex<Connections>>);
 
 #[derive(Default)]
 struct Connections {
-    next: u64,
-    connections: HashMap<u64, Known>,
+    next_id: u64,
+    connections: HashMap<u64, Entry>,
 }
 
-struct Known {
+struct Entry {
     caller: Caller,
     /// As shown, leaf first; empty without certificate.
     chain: Vec<CertificateDer<'static>>,
-    end: CancellationToken,
+    cancel: CancellationToken,
 }
 
 /// An open connection. Dropping it removes it from the list.
 pub(crate) struct OpenConnection {
     open: OpenConnections,
-    number: u64,
-    end: Pin<Box<WaitForCancellationFutureOwned>>,
+    id: u64,
+    cancel: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl OpenConnections {
     /// Adds a connection.
-    pub fn enter(&self, caller: Caller, chain: Vec<CertificateDer<'static>>) -> OpenConnection {
-        let end = CancellationToken::new();
-        let number = self.with(|open| {
-            open.next += 1;
-            let known = Known { caller, chain, end: end.clone() };
-            open.connections.insert(open.next, known);
-            open.next
+    pub fn register(&self, caller: Caller, chain: Vec<CertificateDer<'static>>) -> OpenConnection {
+        let cancel = CancellationToken::new();
+        let id = self.with(|open| {
+            open.next_id += 1;
+            let entry = Entry { caller, chain, cancel: cancel.clone() };
+            open.connections.insert(open.next_id, entry);
+            open.next_id
         });
-        OpenConnection { open: self.clone(), number, end: Box::pin(end.cancelled_owned()) }
+        OpenConnection { open: self.clone(), id, cancel: Box::pin(cancel.cancelled_owned()) }
     }
 
     /// Closes `unwanted` connections and returns their number.
-    pub fn close(&self, unwanted: impl Fn(&Caller, &[CertificateDer<'static>]) -> bool) -> usize {
+    pub fn close(
+        &self,
+        should_close: impl Fn(&Caller, &[CertificateDer<'static>]) -> bool,
+    ) -> usize {
         self.with(|open| {
             let all = open.connections.values();
-            let ended = all.filter(|known| unwanted(&known.caller, &known.chain));
-            ended.map(|known| known.end.cancel()).count()
+            let matching = all.filter(|entry| should_close(&entry.caller, &entry.chain));
+            matching.map(|entry| entry.cancel.cancel()).count()
         })
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Connections) -> T) -> T {
-        work(&mut self.0.lock())
+    fn with<T>(&self, f: impl FnOnce(&mut Connections) -> T) -> T {
+        f(&mut self.0.lock())
     }
 }
 
 impl OpenConnection {
     /// Ready when the connection must be closed.
-    pub fn poll_ended(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.end.as_mut().poll(cx)
+    pub fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.cancel.as_mut().poll(cx)
     }
 }
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.open.with(|open| open.connections.remove(&self.number));
+        self.open.with(|open| open.connections.remove(&self.id));
     }
 }

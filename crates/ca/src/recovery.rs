@@ -9,11 +9,11 @@ use zeroize::Zeroizing;
 
 use crate::caller::{MANAGER_UNIT, Subject};
 use crate::credentials::{anonymous_tls, connect_lazily};
-use crate::trust::{Times, Trust, Verifier, chain_of};
+use crate::trust::{TimeCheck, TrustStore, Verifier, parse_chain};
 use crate::{CaError, Identity};
 
 /// Beginning of the signed text, which no other signature of a node has.
-const PURPOSE: &[u8] = b"swarm: recover the certificate of a node\0";
+const SIGNATURE_DOMAIN: &[u8] = b"swarm: recover the certificate of a node\0";
 
 /// The proven content of such a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub fn prove(identity: &Identity, csr_der: &[u8]) -> Result<Vec<u8>, CaError> {
     let key =
         KeyPair::from_pem(&identity.key_pem).map_err(|e| CaError::malformed("node key", e))?;
     let key = Zeroizing::new(key);
-    let text = text(&identity.cluster_id, csr_der);
-    key.sign(&text).map_err(|e| CaError::malformed("proof of the node key", e))
+    let message = signed_message(&identity.cluster_id, csr_der);
+    key.sign(&message).map_err(|e| CaError::malformed("proof of the node key", e))
 }
 
 /// Checks that `chain_pem` was issued to a node of `cluster_id` by one of the roots in `roots_pem`, whatever its dates, and
@@ -42,21 +42,21 @@ pub fn check(
     roots_pem: &str,
     cluster_id: &str,
 ) -> Result<Claim, CaError> {
-    let chain = chain_of(chain_pem)?;
-    let refused = |e: &dyn std::fmt::Display| CaError::malformed("expired certificate", e);
-    Trust::of(roots_pem)?.verify_apart_from_time(&chain).map_err(|e| refused(&e))?;
-    let leaf = chain.first().ok_or_else(|| refused(&"there is none"))?;
-    let subject = Subject::of(leaf)?;
+    let chain = parse_chain(chain_pem)?;
+    let invalid = |e: &dyn std::fmt::Display| CaError::malformed("expired certificate", e);
+    TrustStore::from_pem(roots_pem)?.verify_ignoring_time(&chain).map_err(|e| invalid(&e))?;
+    let leaf = chain.first().ok_or_else(|| invalid(&"there is none"))?;
+    let subject = Subject::from_der(leaf)?;
     if subject.cluster_id != cluster_id {
-        return Err(refused(&format!("is of swarm {}, not {cluster_id}", subject.cluster_id)));
+        return Err(invalid(&format!("is of swarm {}, not {cluster_id}", subject.cluster_id)));
     }
-    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| refused(&e))?;
+    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| invalid(&e))?;
     let key = UnparsedPublicKey::new(
         &ECDSA_P256_SHA256_ASN1,
         parsed.public_key().subject_public_key.data.as_ref(),
     );
-    key.verify(&text(cluster_id, csr_der), signature)
-        .map_err(|_| refused(&"the request is not signed by its key"))?;
+    key.verify(&signed_message(cluster_id, csr_der), signature)
+        .map_err(|_| invalid(&"the request is not signed by its key"))?;
     Ok(Claim { node_id: subject.node_id, not_before: subject.not_before })
 }
 
@@ -64,13 +64,13 @@ pub fn check(
 /// so only its signatures are verified, against the roots that `identity` trusts.
 pub fn recovery_channel(addr: &str, identity: &Identity) -> Result<Channel, CaError> {
     let trust = identity.trust();
-    let verifier = Verifier::new(trust, Times::Any, Some(&identity.cluster_id));
+    let verifier = Verifier::new(trust, TimeCheck::Skip, Some(&identity.cluster_id));
     let verifier = std::sync::Arc::new(verifier);
     connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))
 }
 
-fn text(cluster_id: &str, csr_der: &[u8]) -> Vec<u8> {
-    [PURPOSE, cluster_id.as_bytes(), b"\0", csr_der].concat()
+fn signed_message(cluster_id: &str, csr_der: &[u8]) -> Vec<u8> {
+    [SIGNATURE_DOMAIN, cluster_id.as_bytes(), b"\0", csr_der].concat()
 }
 
 #[cfg(test)]
@@ -83,15 +83,15 @@ mod tests {
     use crate::{Root, new_csr};
 
     fn expired(root: &Root, cluster: &str) -> Identity {
-        let then = SystemTime::now() - Duration::from_secs(100 * 24 * 3600);
+        let issued_at = SystemTime::now() - Duration::from_secs(100 * 24 * 3600);
         let (key, csr) = new_csr().unwrap();
         let hour = Duration::from_secs(3600);
-        let pem = root.issue(&csr, "n1", NodeRole::Worker, cluster, hour, then).unwrap();
+        let pem = root.issue(&csr, "n1", NodeRole::Worker, cluster, hour, issued_at).unwrap();
         Identity::new(pem, key, root.certificate_pem().into()).unwrap()
     }
 
     #[test]
-    fn an_expired_certificate_counts_with_its_key_and_only_for_what_was_asked() {
+    fn proof_binds_key_request_cluster_and_root() {
         let root = Root::generate("c1", SystemTime::now()).unwrap();
         let identity = expired(&root, "c1");
         let (_, csr) = new_csr().unwrap();
@@ -107,9 +107,9 @@ mod tests {
         assert!(check(&other, &proof, pem, "c1").is_err(), "of another request");
         assert!(check(&csr, &proof, pem, "c2").is_err(), "of another swarm");
         assert!(check(&csr, b"", pem, "c1").is_err(), "without proof");
-        let stranger = Root::generate("c1", SystemTime::now()).unwrap();
-        assert!(check(&csr, &proof, stranger.certificate_pem(), "c1").is_err(), "of another root");
-        let thief = prove(&expired(&root, "c1"), &csr).unwrap();
-        assert!(check(&csr, &thief, pem, "c1").is_err(), "with another key");
+        let foreign = Root::generate("c1", SystemTime::now()).unwrap();
+        assert!(check(&csr, &proof, foreign.certificate_pem(), "c1").is_err(), "of another root");
+        let forged = prove(&expired(&root, "c1"), &csr).unwrap();
+        assert!(check(&csr, &forged, pem, "c1").is_err(), "with another key");
     }
 }

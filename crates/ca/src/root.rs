@@ -13,16 +13,16 @@ use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
 use crate::CaError;
-use crate::digest::digest_of;
+use crate::digest::der_digest;
 
-mod adopt;
 mod cross;
+mod import;
 mod leaf;
 #[cfg(test)]
 mod tests;
 
 /// Time for which a new root is valid.
-const ROOT_LIFE: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 /// Certificates are valid from this long before their creation, for nodes whose clocks are behind.
 pub const BACKDATE: Duration = Duration::from_secs(24 * 3600);
 
@@ -45,7 +45,7 @@ impl Root {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
-        params.not_after = OffsetDateTime::from(now) + ROOT_LIFE;
+        params.not_after = OffsetDateTime::from(now) + ROOT_VALIDITY;
         let certificate =
             params.self_signed(&*key).map_err(|e| CaError::malformed("root certificate", e))?;
         let key_pem = Zeroizing::new(key.serialize_pem());
@@ -64,15 +64,15 @@ impl Root {
     }
 
     /// All roots in `pem`, without keys.
-    pub fn each_in(pem: &str) -> Result<Vec<Self>, CaError> {
+    pub fn from_pem_bundle(pem: &str) -> Result<Vec<Self>, CaError> {
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
-        let one = |certificate: Result<CertificateDer<'static>, _>| {
+        let parse_root = |certificate: Result<CertificateDer<'static>, _>| {
             let certificate = certificate
                 .map_err(|e: rustls_pki_types::pem::Error| CaError::malformed("root", e))?;
             let certificate_pem = to_pem(&certificate);
             Ok(Self { certificate_pem, certificate, key_pem: None })
         };
-        certificates.map(one).collect()
+        certificates.map(parse_root).collect()
     }
 
     /// The certificate, PEM.
@@ -92,22 +92,22 @@ impl Root {
 
     /// SHA-256 of the certificate's DER in 50 characters of base 36: what a join token pins.
     pub fn digest(&self) -> String {
-        digest_of(&self.certificate)
+        der_digest(&self.certificate)
     }
 
     /// Passes this root's key to `make` and returns the certificate that it signs, PEM. The key is read for this call and
     /// wiped.
     fn sign(
         &self,
-        what: &'static str,
-        make: impl FnOnce(&Issuer<'_, &KeyPair>) -> Result<Certificate, rcgen::Error>,
+        context: &'static str,
+        build: impl FnOnce(&Issuer<'_, &KeyPair>) -> Result<Certificate, rcgen::Error>,
     ) -> Result<String, CaError> {
         let key_pem = self.key_pem.as_ref().ok_or(CaError::NoKey)?;
         let key = KeyPair::from_pem(key_pem).map_err(|e| CaError::malformed("root key", e))?;
         let key = Zeroizing::new(key);
         let issuer = Issuer::from_ca_cert_der(&self.certificate, &*key)
             .map_err(|e| CaError::malformed("root certificate", e))?;
-        Ok(make(&issuer).map_err(|e| CaError::malformed(what, e))?.pem())
+        Ok(build(&issuer).map_err(|e| CaError::malformed(context, e))?.pem())
     }
 }
 

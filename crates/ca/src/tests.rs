@@ -14,35 +14,35 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
 use crate::credentials::anonymous_tls;
-use crate::trust::{Times, Trust, Verifier, provider};
+use crate::trust::{TimeCheck, TrustStore, Verifier, provider};
 use crate::*;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const HOUR: Duration = Duration::from_secs(3600);
 
-struct Made {
+struct TestNode {
     node: &'static str,
     role: NodeRole,
     cluster: &'static str,
-    life: Duration,
+    validity: Duration,
     /// The issuer's clock.
     issued: SystemTime,
     /// The node's own clock when it came.
     received: SystemTime,
 }
 
-impl Made {
+impl TestNode {
     fn new(node: &'static str, role: NodeRole) -> Self {
         let now = SystemTime::now();
-        Self { node, role, cluster: "c1", life: DAY, issued: now, received: now }
+        Self { node, role, cluster: "c1", validity: DAY, issued: now, received: now }
     }
 
-    fn by(&self, root: &Root) -> Credentials {
+    fn issued_by(&self, root: &Root) -> Credentials {
         let (key, csr) = new_csr().unwrap();
-        let Self { node, role, cluster, life, issued, received } = *self;
-        let pem = root.issue(&csr, node, role, cluster, life, issued).unwrap();
+        let Self { node, role, cluster, validity, issued, received } = *self;
+        let pem = root.issue(&csr, node, role, cluster, validity, issued).unwrap();
         let identity = Identity::new(pem, key, root.certificate_pem().into()).unwrap();
-        Credentials::new(identity.received(received))
+        Credentials::new(identity.with_received_at(received))
     }
 }
 
@@ -51,11 +51,11 @@ fn root() -> Root {
 }
 
 fn manager(root: &Root) -> Credentials {
-    Made::new("m1", NodeRole::Manager).by(root)
+    TestNode::new("m1", NodeRole::Manager).issued_by(root)
 }
 
 fn worker(root: &Root) -> Credentials {
-    Made::new("w1", NodeRole::Worker).by(root)
+    TestNode::new("w1", NodeRole::Worker).issued_by(root)
 }
 
 /// One connection from a client with `tls` to a server with `server`: what the server sees, and the client's end.
@@ -82,7 +82,11 @@ async fn connect(
 }
 
 /// Who the server sees, or why there is no connection.
-async fn meet(server: &Credentials, client: &Credentials, name: &str) -> Result<Caller, String> {
+async fn handshake(
+    server: &Credentials,
+    client: &Credentials,
+    name: &str,
+) -> Result<Caller, String> {
     let (accepted, connected) = connect(server, client.client_tls().unwrap(), name).await;
     connected.map_err(|e| format!("client: {e}"))?;
     use tonic::transport::server::Connected;
@@ -90,67 +94,71 @@ async fn meet(server: &Credentials, client: &Credentials, name: &str) -> Result<
 }
 
 #[tokio::test]
-async fn members_of_a_cluster_know_each_other_by_id_and_role() {
+async fn members_are_identified_by_id_and_role() {
     let root = root();
-    let caller = meet(&manager(&root), &worker(&root), "swarm-manager").await.unwrap();
+    let caller = handshake(&manager(&root), &worker(&root), "swarm-manager").await.unwrap();
     let cluster_id = "c1".to_owned();
-    let wanted = Caller::Node { node_id: "w1".into(), role: NodeRole::Worker, cluster_id };
-    assert_eq!(caller, wanted);
-    meet(&manager(&root), &worker(&root), "m1").await.unwrap();
+    let expected = Caller::Node { node_id: "w1".into(), role: NodeRole::Worker, cluster_id };
+    assert_eq!(caller, expected);
+    handshake(&manager(&root), &worker(&root), "m1").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_worker_is_no_manager_and_no_node_is_another() {
+async fn rejects_wrong_server_role_or_id() {
     let root = root();
-    let refused = meet(&worker(&root), &manager(&root), "swarm-manager").await.unwrap_err();
-    assert!(refused.starts_with("client: ") && refused.contains("not valid for name"), "{refused}");
-    let refused = meet(&manager(&root), &worker(&root), "m2").await.unwrap_err();
-    assert!(refused.contains("not valid for name"), "{refused}");
+    let message = handshake(&worker(&root), &manager(&root), "swarm-manager").await.unwrap_err();
+    assert!(message.starts_with("client: ") && message.contains("not valid for name"), "{message}");
+    let message = handshake(&manager(&root), &worker(&root), "m2").await.unwrap_err();
+    assert!(message.contains("not valid for name"), "{message}");
     // Its name would do; its role does not.
-    let odd = Made::new("swarm-manager", NodeRole::Worker).by(&root);
-    let refused = meet(&odd, &manager(&root), "swarm-manager").await.unwrap_err();
-    assert!(refused.contains("node swarm-manager is not a manager"), "{refused}");
+    let impostor = TestNode::new("swarm-manager", NodeRole::Worker).issued_by(&root);
+    let message = handshake(&impostor, &manager(&root), "swarm-manager").await.unwrap_err();
+    assert!(message.contains("node swarm-manager is not a manager"), "{message}");
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_root_or_another_cluster_is_refused_on_both_sides() {
-    let (own, foreign) = (root(), root());
-    let refused = meet(&manager(&own), &worker(&foreign), "swarm-manager").await.unwrap_err();
-    assert!(refused.starts_with("client: "), "{refused}");
+async fn both_sides_reject_foreign_root_or_cluster() {
+    let (trusted, foreign) = (root(), root());
+    let message =
+        handshake(&manager(&trusted), &worker(&foreign), "swarm-manager").await.unwrap_err();
+    assert!(message.starts_with("client: "), "{message}");
     // Both trust both roots: only the clusters differ.
-    let stranger = Made { cluster: "c2", ..Made::new("x", NodeRole::Manager) };
-    let refused = meet(&stranger.by(&own), &worker(&own), "swarm-manager").await.unwrap_err();
-    assert!(refused.contains("the certificate is of swarm c2, this is swarm c1"), "{refused}");
+    let outsider = TestNode { cluster: "c2", ..TestNode::new("x", NodeRole::Manager) };
+    let message = handshake(&outsider.issued_by(&trusted), &worker(&trusted), "swarm-manager")
+        .await
+        .unwrap_err();
+    assert!(message.contains("the certificate is of swarm c2, this is swarm c1"), "{message}");
     // A client that does not look at the cluster is looked at by the server.
-    let tls = stranger.by(&own).client_tls().unwrap();
-    let (accepted, _) = connect(&manager(&own), tls, "swarm-manager").await;
+    let tls = outsider.issued_by(&trusted).client_tls().unwrap();
+    let (accepted, _) = connect(&manager(&trusted), tls, "swarm-manager").await;
     assert!(accepted.is_err());
 }
 
 #[tokio::test]
-async fn a_server_looks_at_the_cluster_of_a_client_that_trusts_it() {
+async fn server_verifies_client_cluster_id() {
     let root = root();
-    let stranger = Made { cluster: "c2", ..Made::new("x", NodeRole::Manager) }.by(&root);
-    let trust = Arc::new(Trust::of(root.certificate_pem()).unwrap());
-    let credulous = Arc::new(Verifier::new(trust, Times::Any, None));
+    let outsider =
+        TestNode { cluster: "c2", ..TestNode::new("x", NodeRole::Manager) }.issued_by(&root);
+    let trust = Arc::new(TrustStore::from_pem(root.certificate_pem()).unwrap());
+    let permissive = Arc::new(Verifier::new(trust, TimeCheck::Skip, None));
     let tls = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(credulous)
+        .with_custom_certificate_verifier(permissive)
         .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(
-            stranger.identity().certified(),
+            outsider.identity().certified(),
         )));
     let (accepted, _) = connect(&manager(&root), tls, "swarm-manager").await;
-    let refused = accepted.err().unwrap().to_string();
-    assert!(refused.contains("the certificate is of swarm c2, this is swarm c1"), "{refused}");
+    let message = accepted.err().unwrap().to_string();
+    assert!(message.contains("the certificate is of swarm c2, this is swarm c1"), "{message}");
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_is_anonymous() {
+async fn client_without_certificate_is_anonymous() {
     let root = root();
-    let trust = Arc::new(Trust::of(root.certificate_pem()).unwrap());
-    let verifier = Arc::new(Verifier::new(trust, Times::Corrected(0), None));
+    let trust = Arc::new(TrustStore::from_pem(root.certificate_pem()).unwrap());
+    let verifier = Arc::new(Verifier::new(trust, TimeCheck::Corrected(0), None));
     let tls = anonymous_tls(verifier).unwrap();
     let (accepted, connected) = connect(&manager(&root), tls, "swarm-manager").await;
     connected.unwrap();
@@ -159,79 +167,83 @@ async fn who_shows_no_certificate_is_anonymous() {
 }
 
 #[tokio::test]
-async fn tls_1_2_is_refused() {
+async fn rejects_tls_1_2() {
     let root = root();
     let mut roots = RootCertStore::empty();
     let pem = root.certificate_pem().as_bytes();
     roots.add(CertificateDer::from_pem_slice(pem).unwrap()).unwrap();
-    for (version, welcome) in [(&TLS12, false), (&TLS13, true)] {
+    for (version, is_allowed) in [(&TLS12, false), (&TLS13, true)] {
         let tls = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots.clone())
             .with_no_client_auth();
         let (accepted, connected) = connect(&manager(&root), tls, "swarm-manager").await;
-        assert_eq!((accepted.is_ok(), connected.is_ok()), (welcome, welcome), "{version:?}");
+        assert_eq!((accepted.is_ok(), connected.is_ok()), (is_allowed, is_allowed), "{version:?}");
     }
 }
 
 #[tokio::test]
-async fn an_expired_certificate_is_refused_on_both_sides() {
+async fn both_sides_reject_expired_certificate() {
     let root = root();
-    let then = SystemTime::now() - DAY * 9;
-    let old = |node, role| Made { issued: then, received: then, ..Made::new(node, role) }.by(&root);
+    let issued_at = SystemTime::now() - DAY * 9;
+    let expired = |node, role| {
+        TestNode { issued: issued_at, received: issued_at, ..TestNode::new(node, role) }
+            .issued_by(&root)
+    };
     for (server, client) in [
-        (old("m1", NodeRole::Manager), worker(&root)),
-        (manager(&root), old("w1", NodeRole::Worker)),
+        (expired("m1", NodeRole::Manager), worker(&root)),
+        (manager(&root), expired("w1", NodeRole::Worker)),
     ] {
-        let refused = meet(&server, &client, "swarm-manager").await.unwrap_err();
-        assert!(refused.to_lowercase().contains("expired"), "{refused}");
+        let message = handshake(&server, &client, "swarm-manager").await.unwrap_err();
+        assert!(message.to_lowercase().contains("expired"), "{message}");
     }
 }
 
 #[tokio::test]
-async fn clocks_that_differ_by_a_day_do_not_hinder_even_certificates_of_an_hour() {
+async fn short_lived_certificates_tolerate_clock_skew() {
     let root = root();
     let now = SystemTime::now();
     // The host's clock is the one that is right here; so it is the cluster's that differs.
     for cluster in [now, now - (DAY - HOUR), now + (DAY - HOUR)] {
-        let made = |node, role| {
-            Made { life: HOUR, issued: cluster, received: now, ..Made::new(node, role) }.by(&root)
+        let issue = |node, role| {
+            TestNode { validity: HOUR, issued: cluster, received: now, ..TestNode::new(node, role) }
+                .issued_by(&root)
         };
-        let (server, client) = (made("m1", NodeRole::Manager), made("w1", NodeRole::Worker));
-        meet(&server, &client, "swarm-manager").await.unwrap();
+        let (server, client) = (issue("m1", NodeRole::Manager), issue("w1", NodeRole::Worker));
+        handshake(&server, &client, "swarm-manager").await.unwrap();
         // A joiner knows no difference yet.
-        let trust = Arc::new(Trust::of(root.certificate_pem()).unwrap());
-        let ahead = Times::Corrected(MAX_SKEW.as_secs().try_into().unwrap());
+        let trust = Arc::new(TrustStore::from_pem(root.certificate_pem()).unwrap());
+        let ahead = TimeCheck::Corrected(MAX_SKEW.as_secs().try_into().unwrap());
         let tls = anonymous_tls(Arc::new(Verifier::new(trust, ahead, None))).unwrap();
         connect(&server, tls, "swarm-manager").await.1.unwrap();
     }
 }
 
 #[tokio::test]
-async fn connections_of_who_is_refused_from_now_on_end() {
+async fn disconnect_aborts_matching_connections() {
     let root = root();
     let server = manager(&root);
     let tls = || worker(&root).client_tls().unwrap();
     let (accepted, connected) = connect(&server, tls(), "swarm-manager").await;
     let (mut accepted, _client) = (accepted.unwrap(), connected.unwrap());
     assert_eq!(accepted.read_u8().await.unwrap(), b'?');
-    let is = |caller: &Caller, id: &str| match caller {
+    let is_node = |caller: &Caller, id: &str| match caller {
         Caller::Node { node_id, .. } => node_id == id,
         _ => false,
     };
-    let of = |id: &'static str| move |caller: &Caller| is(caller, id);
-    assert_eq!(server.disconnect(of("w2")), 0);
-    assert_eq!(server.disconnect(of("w1")), 1);
-    let ended = accepted.read_u8().await.unwrap_err();
-    assert_eq!(ended.kind(), io::ErrorKind::ConnectionAborted);
+    let node_filter = |id: &'static str| move |caller: &Caller| is_node(caller, id);
+    assert_eq!(server.disconnect(node_filter("w2")), 0);
+    assert_eq!(server.disconnect(node_filter("w1")), 1);
+    let error = accepted.read_u8().await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     assert!(accepted.write_all(b"!").await.is_err());
     drop(accepted);
-    assert_eq!(server.disconnect(of("w1")), 0, "it is forgotten");
+    assert_eq!(server.disconnect(node_filter("w1")), 0, "it is forgotten");
 }
 
 #[tokio::test]
-async fn connections_under_a_root_that_is_no_longer_trusted_end_and_others_stay() {
+async fn removing_root_closes_only_affected_connections() {
     let (old, new) = (root(), root());
     let server = manager(&old);
     let both = format!("{}{}", old.certificate_pem(), new.certificate_pem());

@@ -39,9 +39,9 @@ impl JoinToken {
     }
 
     /// Whether `given` is this token. Takes the same time wherever they differ.
-    pub fn matches(&self, given: &JoinToken) -> bool {
-        let digest = self.digest.as_bytes().ct_eq(given.digest.as_bytes());
-        let secret = self.secret.as_bytes().ct_eq(given.secret.as_bytes());
+    pub fn matches(&self, other: &JoinToken) -> bool {
+        let digest = self.digest.as_bytes().ct_eq(other.digest.as_bytes());
+        let secret = self.secret.as_bytes().ct_eq(other.secret.as_bytes());
         (digest & secret).into()
     }
 }
@@ -81,7 +81,7 @@ mod tests {
     use std::time::SystemTime;
 
     #[test]
-    fn a_token_survives_printing_and_parsing() {
+    fn token_round_trips() {
         let root = Root::generate("c1", SystemTime::now()).unwrap();
         let token = JoinToken::generate(&root, &mut rand::rng());
         let parsed: JoinToken = token.to_string().parse().unwrap();
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_another_form_is_refused() {
+    fn rejects_malformed_tokens() {
         let (digest, secret) = ("1".repeat(50), "2".repeat(25));
         assert!(format!("SWMTKN-1-{digest}-{secret}").parse::<JoinToken>().is_ok());
         for text in [
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_output_hides_the_secret() {
+    fn token_debug_output_omits_secret() {
         let text = format!("SWMTKN-1-{}-{}", "1".repeat(50), "z".repeat(25));
         let token: JoinToken = text.parse().unwrap();
         assert!(!format!("{token:?}").contains("zzz"));

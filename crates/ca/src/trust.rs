@@ -22,31 +22,31 @@ use swarm_api::NodeRole;
 
 use crate::CaError;
 use crate::caller::{MANAGER_UNIT, Subject};
-use crate::digest::digest_of;
+use crate::digest::der_digest;
 
 /// Largest difference between clocks that is corrected.
 pub const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// The roots that a node trusts.
-pub(crate) struct Trust {
+pub(crate) struct TrustStore {
     roots: Vec<(String, RootCertStore)>,
     all: RootCertStore,
     provider: Arc<CryptoProvider>,
 }
 
-impl Trust {
+impl TrustStore {
     /// Reads root certificates in PEM.
-    pub fn of(pem: &str) -> Result<Self, CaError> {
-        let broken = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
+    pub fn from_pem(pem: &str) -> Result<Self, CaError> {
+        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
         let (mut roots, mut all) = (Vec::new(), RootCertStore::empty());
-        for certificate in chain_of(pem)? {
-            let mut alone = RootCertStore::empty();
-            alone.add(certificate.clone()).map_err(|e| broken(&e))?;
-            all.roots.extend(alone.roots.iter().cloned());
-            roots.push((digest_of(&certificate), alone));
+        for certificate in parse_chain(pem)? {
+            let mut store = RootCertStore::empty();
+            store.add(certificate.clone()).map_err(|e| malformed(&e))?;
+            all.roots.extend(store.roots.iter().cloned());
+            roots.push((der_digest(&certificate), store));
         }
         if roots.is_empty() {
-            return Err(broken(&"there is none"));
+            return Err(malformed(&"there is none"));
         }
         Ok(Self { roots, all, provider: provider() })
     }
@@ -59,19 +59,19 @@ impl Trust {
     /// Digest of the trusted root whose own key signed `leaf`.
     pub fn issuer(&self, leaf: &CertificateDer<'_>) -> Option<String> {
         let signed = |root: &RootCertStore| {
-            within_life(leaf).and_then(|at| self.follow(root, leaf, &[], at)).is_ok()
+            last_valid_time(leaf).and_then(|at| self.verify_chain(root, leaf, &[], at)).is_ok()
         };
         self.roots.iter().find(|(_, root)| signed(root)).map(|(digest, _)| digest.clone())
     }
 
     /// Verifies that `chain`, leaf first, leads to a trusted root, whatever its dates.
-    pub fn verify_apart_from_time(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
-        let none = Error::InvalidCertificate(CertificateError::BadEncoding);
-        let (leaf, rest) = chain.split_first().ok_or(none)?;
-        self.follow(&self.all, leaf, rest, within_life(leaf)?)
+    pub fn verify_ignoring_time(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+        let empty = Error::InvalidCertificate(CertificateError::BadEncoding);
+        let (leaf, rest) = chain.split_first().ok_or(empty)?;
+        self.verify_chain(&self.all, leaf, rest, last_valid_time(leaf)?)
     }
 
-    fn follow(
+    fn verify_chain(
         &self,
         roots: &RootCertStore,
         leaf: &CertificateDer<'_>,
@@ -86,33 +86,33 @@ impl Trust {
 }
 
 /// The last second of a certificate's validity, at which its issuers were valid too.
-fn within_life(leaf: &CertificateDer<'_>) -> Result<UnixTime, Error> {
-    let subject = Subject::of(leaf).map_err(|e| Error::General(e.to_string()))?;
+fn last_valid_time(leaf: &CertificateDer<'_>) -> Result<UnixTime, Error> {
+    let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
     let last = u64::try_from(subject.not_after - 1).unwrap_or(0);
     Ok(UnixTime::since_unix_epoch(Duration::from_secs(last)))
 }
 
 /// The time at which a certificate must be valid.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Times {
+pub(crate) enum TimeCheck {
     /// Now, by the host's clock or by that clock set back by this many seconds.
     Corrected(i64),
     /// Any time: only signatures are verified.
-    Any,
+    Skip,
 }
 
 /// Verifies the other end of a connection.
 pub(crate) struct Verifier {
-    trust: Arc<Trust>,
-    times: Times,
+    trust: Arc<TrustStore>,
+    time_check: TimeCheck,
     /// The expected cluster; `None` before it is known.
     cluster_id: Option<String>,
 }
 
 impl Verifier {
     /// Accepts members of `cluster_id`.
-    pub fn new(trust: Arc<Trust>, times: Times, cluster_id: Option<&str>) -> Self {
-        Self { trust, times, cluster_id: cluster_id.map(str::to_owned) }
+    pub fn new(trust: Arc<TrustStore>, time_check: TimeCheck, cluster_id: Option<&str>) -> Self {
+        Self { trust, time_check, cluster_id: cluster_id.map(str::to_owned) }
     }
 
     fn check(
@@ -121,17 +121,17 @@ impl Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<Subject, Error> {
-        match self.times {
-            Times::Any => {
-                let at = within_life(leaf)?;
-                self.trust.follow(&self.trust.all, leaf, intermediates, at)?;
+        match self.time_check {
+            TimeCheck::Skip => {
+                let at = last_valid_time(leaf)?;
+                self.trust.verify_chain(&self.trust.all, leaf, intermediates, at)?;
             }
-            Times::Corrected(offset) => self.check_now(leaf, intermediates, now, offset)?,
+            TimeCheck::Corrected(offset) => self.check_now(leaf, intermediates, now, offset)?,
         }
-        let subject = Subject::of(leaf).map_err(|e| Error::General(e.to_string()))?;
+        let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
         match &self.cluster_id {
-            Some(own) if *own != subject.cluster_id => Err(Error::General(format!(
-                "the certificate is of swarm {}, this is swarm {own}",
+            Some(expected) if *expected != subject.cluster_id => Err(Error::General(format!(
+                "the certificate is of swarm {}, this is swarm {expected}",
                 subject.cluster_id
             ))),
             _ => Ok(subject),
@@ -146,14 +146,14 @@ impl Verifier {
         offset: i64,
     ) -> Result<(), Error> {
         let roots = &self.trust.all;
-        let first = self.trust.follow(roots, leaf, intermediates, now);
+        let first = self.trust.verify_chain(roots, leaf, intermediates, now);
         match first {
-            Err(error) if is_of_time(&error) && offset != 0 => {
+            Err(error) if is_time_error(&error) && offset != 0 => {
                 let now = now.as_secs().saturating_add_signed(offset.saturating_neg());
                 let corrected = UnixTime::since_unix_epoch(Duration::from_secs(now));
                 // The first error is returned, because it refers to the clock that the user sees.
-                let again = self.trust.follow(roots, leaf, intermediates, corrected);
-                again.map_err(|_| error)
+                let retried = self.trust.verify_chain(roots, leaf, intermediates, corrected);
+                retried.map_err(|_| error)
             }
             other => other,
         }
@@ -174,7 +174,7 @@ impl Verifier {
     }
 }
 
-fn is_of_time(error: &Error) -> bool {
+fn is_time_error(error: &Error) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     matches!(
         error,
@@ -195,8 +195,8 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let subject = self.check(leaf, intermediates, now)?;
         verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
-        let wants_manager = matches!(name, ServerName::DnsName(n) if n.as_ref() == MANAGER_UNIT);
-        if wants_manager && subject.role != NodeRole::Manager {
+        let expects_manager = matches!(name, ServerName::DnsName(n) if n.as_ref() == MANAGER_UNIT);
+        if expects_manager && subject.role != NodeRole::Manager {
             return Err(Error::General(format!("node {} is not a manager", subject.node_id)));
         }
         Ok(ServerCertVerified::assertion())
@@ -208,7 +208,7 @@ impl ServerCertVerifier for Verifier {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(only_tls13())
+        Err(tls12_error())
     }
 
     fn verify_tls13_signature(
@@ -251,7 +251,7 @@ impl ClientCertVerifier for Verifier {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(only_tls13())
+        Err(tls12_error())
     }
 
     fn verify_tls13_signature(
@@ -275,7 +275,7 @@ impl std::fmt::Debug for Verifier {
 }
 
 /// The error for TLS 1.2, which no connection here uses.
-pub(crate) fn only_tls13() -> Error {
+pub(crate) fn tls12_error() -> Error {
     PeerIncompatible::Tls12NotOffered.into()
 }
 
@@ -284,9 +284,9 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Certificates in PEM, in their order.
-pub(crate) fn chain_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, CaError> {
-    let each = CertificateDer::pem_slice_iter(pem.as_bytes());
-    each.collect::<Result<_, _>>().map_err(|e| CaError::malformed("certificate", e))
+pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, CaError> {
+    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
+    certificates.collect::<Result<_, _>>().map_err(|e| CaError::malformed("certificate", e))
 }
 
 /// Seconds by which the clock at `local` is ahead of the one at `remote`, limited to [`MAX_SKEW`] either way.
@@ -295,6 +295,6 @@ pub(crate) fn offset(local: SystemTime, remote: SystemTime) -> i64 {
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
     };
-    let most = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
-    (seconds(local) - seconds(remote)).clamp(-most, most)
+    let max = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
+    (seconds(local) - seconds(remote)).clamp(-max, max)
 }

@@ -11,32 +11,32 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
-use crate::error::{CallError, is_about_the_node, is_passing, shut_out};
+use crate::error::{CallError, denial_reason, is_transient, may_depend_on_role};
 use crate::{Client, Transport};
 
 /// An election takes up to 2 s, its retry as much again, a daemon's restart some seconds; then there
 /// is no quorum rather than no leader yet.
-pub(crate) const RETRY_FOR: Duration = Duration::from_secs(12);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// After this time whoever waits is told why.
-const TELL_AFTER: Duration = Duration::from_secs(3);
+const NOTIFY_DELAY: Duration = Duration::from_secs(3);
 /// How long a change is asked for again whose outcome is open: on a busy host elections may fail several times.
-const SETTLE_FOR: Duration = Duration::from_secs(40);
+const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Between two attempts: short against an election, long against a round trip.
-const RETRY_PAUSE: Duration = Duration::from_millis(150);
+const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// A manager without quorum may keep a read waiting.
-const ATTEMPT: Duration = Duration::from_secs(8);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The control service, asked under one name.
-pub type Control = ControlClient<InterceptedService<Transport, Named>>;
+pub type Control = ControlClient<InterceptedService<Transport, RequestIdInterceptor>>;
 
 /// Names a request: a manager that has carried it out does not do it again, and says what it said.
 #[derive(Debug, Clone)]
-pub struct Named {
+pub struct RequestIdInterceptor {
     id: MetadataValue<Ascii>,
     reads_replica: bool,
 }
 
-impl Named {
+impl RequestIdInterceptor {
     #[expect(clippy::expect_used, reason = "ids are letters and digits")]
     fn new(reads_replica: bool) -> Self {
         let id = swarm_api::id::random_id();
@@ -44,7 +44,7 @@ impl Named {
     }
 }
 
-impl Interceptor for Named {
+impl Interceptor for RequestIdInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert(request_id::HEADER, self.id.clone());
         if self.reads_replica {
@@ -56,7 +56,7 @@ impl Interceptor for Named {
 
 /// `client.call` with a request that is sent anew at every attempt.
 #[macro_export]
-macro_rules! ask {
+macro_rules! call {
     ($client:expr, $method:ident, $request:expr) => {{
         let request = $request;
         $client
@@ -76,46 +76,55 @@ impl Client {
         F: Fn(Control) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let began = Instant::now();
-        let name = Named::new(self.reads_replica);
-        let (mut is_open, mut tell) = (false, self.tell);
+        let start = Instant::now();
+        let interceptor = RequestIdInterceptor::new(self.reads_replica);
+        let (mut is_indeterminate, mut on_retry) = (false, self.on_retry);
         loop {
-            let answer = match timeout(ATTEMPT, attempt(self.control(name.clone()))).await {
-                Ok(answer) => answer,
-                Err(_) => Err(Status::deadline_exceeded("no answer in time")),
-            };
-            let status = match answer {
+            let response =
+                match timeout(ATTEMPT_TIMEOUT, attempt(self.control(interceptor.clone()))).await {
+                    Ok(response) => response,
+                    Err(_) => Err(Status::deadline_exceeded("no answer in time")),
+                };
+            let status = match response {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };
-            if !is_passing(&status) {
-                return Err(self.explain(status).await);
+            if !is_transient(&status) {
+                return Err(self.classify_error(status).await);
             }
-            is_open |= is_change(method) && request_id::is_left_open(&status);
-            let why = CallError::new(status, self.info().await);
-            let is_final = matches!(why, CallError::NotManager(_));
-            let most = if is_open { self.patience.max(SETTLE_FOR) } else { self.patience };
-            if is_final || began.elapsed() >= most {
-                return Err(if is_open { CallError::Open(Box::new(why)) } else { why });
+            is_indeterminate |= is_write(method) && request_id::is_indeterminate(&status);
+            let error = CallError::new(status, self.info().await);
+            let is_final = matches!(error, CallError::NotManager(_));
+            let limit = if is_indeterminate {
+                self.retry_timeout.max(INDETERMINATE_TIMEOUT)
+            } else {
+                self.retry_timeout
+            };
+            if is_final || start.elapsed() >= limit {
+                return Err(if is_indeterminate {
+                    CallError::Indeterminate(Box::new(error))
+                } else {
+                    error
+                });
             }
-            if began.elapsed() >= TELL_AFTER
-                && let Some(tell) = tell.take()
+            if start.elapsed() >= NOTIFY_DELAY
+                && let Some(on_retry) = on_retry.take()
             {
-                tell(&why);
+                on_retry(&error);
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// What the refusal of a call means: a wrong kind of node explains more than the answer does.
-    pub async fn explain(&self, status: Status) -> CallError {
-        if let Some(why) = shut_out(&status) {
-            return CallError::Refused(Status::permission_denied(why));
+    pub async fn classify_error(&self, status: Status) -> CallError {
+        if let Some(reason) = denial_reason(&status) {
+            return CallError::Rejected(Status::permission_denied(reason));
         }
-        if is_about_the_node(&status) {
+        if may_depend_on_role(&status) {
             return CallError::new(status, self.info().await);
         }
-        CallError::Refused(status)
+        CallError::Rejected(status)
     }
 
     /// What the daemon says of itself, if it answers.
@@ -125,7 +134,7 @@ impl Client {
 }
 
 /// Whether the call of this name changes anything: all others read.
-fn is_change(method: &str) -> bool {
+fn is_write(method: &str) -> bool {
     !["get_", "list_", "explain_", "simulate_"].iter().any(|verb| method.starts_with(verb))
 }
 
@@ -137,58 +146,68 @@ mod tests {
 
     /// To a daemon that has ended.
     fn client() -> Client {
-        let gone = tempfile::tempdir().unwrap().path().join("socket");
-        Client::new(gone)
+        let missing = tempfile::tempdir().unwrap().path().join("socket");
+        Client::new(missing)
     }
 
     /// What comes of `method` if the first attempt is answered with `first` and all others until `until` find no leader.
-    async fn asked(
+    async fn call_with_outage(
         client: Client,
         method: &str,
         first: Status,
         until: Duration,
     ) -> Result<(), CallError> {
-        let began = Instant::now();
+        let start = Instant::now();
         let first = std::cell::Cell::new(Some(first));
         let attempt = |_| {
-            let answer = match first.take() {
+            let response = match first.take() {
                 Some(status) => Err(status),
-                None if began.elapsed() < until => Err(Status::unavailable("no leader")),
+                None if start.elapsed() < until => Err(Status::unavailable("no leader")),
                 None => Ok(Response::new(())),
             };
-            std::future::ready(answer)
+            std::future::ready(response)
         };
         client.call(method, attempt).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_that_may_have_been_made_is_asked_for_until_that_is_certain() {
-        let open = || request_id::left_open(Status::unavailable("the leader changed"));
-        let long = RETRY_FOR * 2;
-        asked(client(), "create_service", open(), long).await.unwrap();
-        let never = asked(client(), "create_service", open(), SETTLE_FOR * 2).await.unwrap_err();
-        assert!(matches!(never, CallError::Open(_)), "{never:?}");
+    async fn indeterminate_write_is_retried_longer() {
+        let indeterminate =
+            || request_id::mark_indeterminate(Status::unavailable("the leader changed"));
+        let long = RETRY_TIMEOUT * 2;
+        call_with_outage(client(), "create_service", indeterminate(), long).await.unwrap();
+        let error = call_with_outage(
+            client(),
+            "create_service",
+            indeterminate(),
+            INDETERMINATE_TIMEOUT * 2,
+        )
+        .await
+        .unwrap_err();
+        assert!(matches!(error, CallError::Indeterminate(_)), "{error:?}");
         // A read changes nothing, and what was never begun is not made.
         for (method, first) in
-            [("get_service", open()), ("create_service", Status::unavailable(""))]
+            [("get_service", indeterminate()), ("create_service", Status::unavailable(""))]
         {
-            let refused = asked(client(), method, first, long).await.unwrap_err();
-            assert!(matches!(refused, CallError::Lost), "{refused:?}");
+            let error = call_with_outage(client(), method, first, long).await.unwrap_err();
+            assert!(matches!(error, CallError::ConnectionLost), "{error:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_follows_something_waits_for_a_leader_and_is_told_so_once() {
-        static TOLD: AtomicUsize = AtomicUsize::new(0);
-        let tell = |why: &CallError| {
-            assert!(matches!(why, CallError::Lost), "{why:?}");
-            TOLD.fetch_add(1, Ordering::Relaxed);
+    async fn retry_callback_is_invoked_once() {
+        static CALLBACKS: AtomicUsize = AtomicUsize::new(0);
+        let on_retry = |error: &CallError| {
+            assert!(matches!(error, CallError::ConnectionLost), "{error:?}");
+            CALLBACKS.fetch_add(1, Ordering::Relaxed);
         };
-        let none = || Status::unavailable("no leader");
-        let patient = client().telling(tell).patient(RETRY_FOR * 3);
-        asked(patient.clone(), "get_service", none(), TELL_AFTER / 2).await.unwrap();
-        assert_eq!(TOLD.load(Ordering::Relaxed), 0, "an election is no reason");
-        asked(patient, "get_service", none(), RETRY_FOR * 2).await.unwrap();
-        assert_eq!(TOLD.load(Ordering::Relaxed), 1);
+        let no_leader = || Status::unavailable("no leader");
+        let retrying = client().with_retry_callback(on_retry).with_retry_timeout(RETRY_TIMEOUT * 3);
+        call_with_outage(retrying.clone(), "get_service", no_leader(), NOTIFY_DELAY / 2)
+            .await
+            .unwrap();
+        assert_eq!(CALLBACKS.load(Ordering::Relaxed), 0, "an election is no reason");
+        call_with_outage(retrying, "get_service", no_leader(), RETRY_TIMEOUT * 2).await.unwrap();
+        assert_eq!(CALLBACKS.load(Ordering::Relaxed), 1);
     }
 }

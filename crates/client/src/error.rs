@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 pub enum CallError {
     /// The daemon would not do what was asked.
     #[error("{}", .0.message())]
-    Refused(Status),
+    Rejected(Status),
     /// This node cannot answer for the cluster, however long one waits: it says of itself why.
     #[error("this node is not a manager that can answer")]
     NotManager(Box<InfoResponse>),
@@ -19,34 +19,34 @@ pub enum CallError {
     NoLeader(Status),
     /// Nobody answers on the daemon's socket.
     #[error("the connection to the daemon was lost")]
-    Lost,
+    ConnectionLost,
     /// Whether the change was made is not known; the cause says why nobody tells.
     #[error("it is not known whether the change was made")]
-    Open(#[source] Box<CallError>),
+    Indeterminate(#[source] Box<CallError>),
 }
 
 impl CallError {
     /// What a refused call means on a node that says `info` of itself; `None`: the daemon does not answer any more.
     pub(crate) fn new(status: Status, info: Option<InfoResponse>) -> Self {
         match info {
-            None => Self::Lost,
+            None => Self::ConnectionLost,
             Some(info) if !can_serve(&info) => Self::NotManager(Box::new(info)),
-            Some(_) if is_passing(&status) => Self::NoLeader(status),
-            Some(_) => Self::Refused(status),
+            Some(_) if is_transient(&status) => Self::NoLeader(status),
+            Some(_) => Self::Rejected(status),
         }
     }
 }
 
 /// Whether another attempt may succeed.
-pub fn is_passing(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     let is_broken = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
         // A daemon's own word has no cause on this side; a connection that broke has.
         || std::error::Error::source(status).is_some();
-    is_broken && shut_out(status).is_none()
+    is_broken && denial_reason(status).is_none()
 }
 
 /// Why no connection is made any more, if whoever makes them was told that he may not.
-pub(crate) fn shut_out(status: &Status) -> Option<String> {
+pub(crate) fn denial_reason(status: &Status) -> Option<String> {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
         let io = error.downcast_ref::<io::Error>();
@@ -59,8 +59,8 @@ pub(crate) fn shut_out(status: &Status) -> Option<String> {
 }
 
 /// Whether the refusal may be due to the kind of node that was asked.
-pub(crate) fn is_about_the_node(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) || is_passing(status)
+pub(crate) fn may_depend_on_role(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) || is_transient(status)
 }
 
 /// Whether the node is a manager, or on its way to be one.
@@ -74,30 +74,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_connection_is_tried_again_and_a_refusal_is_not() {
+    fn transport_errors_are_transient_but_rejections_are_not() {
         let broken = Status::from_error(Box::new(io::Error::from(io::ErrorKind::BrokenPipe)));
-        assert!(is_passing(&broken), "{broken:?}");
-        let refused = io::Error::new(io::ErrorKind::PermissionDenied, "removed");
-        let refused = Status::from_error(Box::new(refused));
-        assert!(!is_passing(&refused) && shut_out(&refused).as_deref() == Some("removed"));
-        assert!(is_passing(&Status::unavailable("no leader")));
-        for refusal in [Status::internal("x"), Status::unknown("x"), Status::aborted("x")] {
-            assert!(!is_passing(&refusal), "{refusal:?}");
+        assert!(is_transient(&broken), "{broken:?}");
+        let denied = io::Error::new(io::ErrorKind::PermissionDenied, "removed");
+        let denied = Status::from_error(Box::new(denied));
+        assert!(!is_transient(&denied) && denial_reason(&denied).as_deref() == Some("removed"));
+        assert!(is_transient(&Status::unavailable("no leader")));
+        for status in [Status::internal("x"), Status::unknown("x"), Status::aborted("x")] {
+            assert!(!is_transient(&status), "{status:?}");
         }
     }
 
     #[test]
-    fn a_node_that_is_no_manager_explains_more_than_the_refusal() {
-        let refusal = || Status::failed_precondition("in use");
+    fn non_manager_state_takes_precedence_over_status() {
+        let status = || Status::failed_precondition("in use");
         let mut info = InfoResponse::default();
-        let error = |info: &InfoResponse| CallError::new(refusal(), Some(info.clone()));
+        let error = |info: &InfoResponse| CallError::new(status(), Some(info.clone()));
         assert!(matches!(error(&info), CallError::NotManager(_)));
         info.set_state(LocalState::InCluster);
         assert!(matches!(error(&info), CallError::NotManager(_)));
         info.set_role(NodeRole::Manager);
-        assert!(matches!(error(&info), CallError::Refused(_)));
+        assert!(matches!(error(&info), CallError::Rejected(_)));
         info.set_state(LocalState::Locked);
         assert!(matches!(error(&info), CallError::NotManager(_)));
-        assert!(matches!(CallError::new(refusal(), None), CallError::Lost));
+        assert!(matches!(CallError::new(status(), None), CallError::ConnectionLost));
     }
 }

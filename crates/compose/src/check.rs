@@ -1,10 +1,10 @@
 //! Refuses unknown and unsupported keys, and warns of keys that have no effect. It looks at keys only; values are checked
 //! by `shape` and `convert`.
 
+use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, Node, Value};
-use crate::problem::{Problem, Report};
-use crate::table::{Status, find, has_children};
-use crate::view::joined;
+use crate::schema::{Status, find, has_children};
+use crate::view::join_path;
 
 /// Checks the keys of one file.
 pub fn check(root: &Node, report: &mut Report) {
@@ -23,7 +23,7 @@ fn walk(node: &Node, pattern: &str, path: &str, report: &mut Report) {
             }
         }
         Value::List(items) => {
-            let pattern = joined(pattern, "[]");
+            let pattern = join_path(pattern, "[]");
             for item in items {
                 walk(item, &pattern, path, report);
             }
@@ -33,48 +33,53 @@ fn walk(node: &Node, pattern: &str, path: &str, report: &mut Report) {
 }
 
 fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
-    let path = joined(path, &entry.key);
-    let named = joined(pattern, &entry.key);
-    let any = joined(pattern, "*");
+    let path = join_path(path, &entry.key);
+    let key_pattern = join_path(pattern, &entry.key);
+    let wildcard = join_path(pattern, "*");
     // Names that the user chose may begin with `x-` or equal a key.
-    if find(&any).is_some() {
-        return walk(&entry.node, &any, &path, report);
+    if find(&wildcard).is_some() {
+        return walk(&entry.node, &wildcard, &path, report);
     }
-    let problem =
-        |message: String| Problem { at: Some(entry.at.clone()), path: path.clone(), message };
-    match find(&named) {
+    let diagnostic = |message: String| Diagnostic {
+        position: Some(entry.position.clone()),
+        path: path.clone(),
+        message,
+    };
+    match find(&key_pattern) {
         Some(key) => match key.status {
-            Status::Supported => walk(&entry.node, &named, &path, report),
+            Status::Supported => walk(&entry.node, &key_pattern, &path, report),
             Status::Silent => {}
-            _ if says_nothing(&named, &entry.node) => {}
-            Status::Ignored => report.warn(&entry.at, &path, format!("ignored: {}", key.note)),
-            Status::Refused => {
-                report.problems.push(problem(format!("not supported: {}", key.note)));
+            _ if is_default(&key_pattern, &entry.node) => {}
+            Status::Ignored => {
+                report.warn(&entry.position, &path, format!("ignored: {}", key.note))
+            }
+            Status::Unsupported => {
+                report.errors.push(diagnostic(format!("not supported: {}", key.note)));
             }
         },
         None if entry.key.starts_with("x-") => {
-            if let Some(name) = nearest(pattern, &entry.key) {
+            if let Some(name) = suggest_key(pattern, &entry.key) {
                 let message = format!("ignored as a key of your own: did you mean \"{name}\"?");
-                report.warn(&entry.at, &path, message);
+                report.warn(&entry.position, &path, message);
             }
         }
         None if pattern.is_empty() && entry.node.get("image").is_some() => {
             let message = "unknown key: put it under services at the top if it is a service";
-            report.problems.push(problem(message.to_owned()));
+            report.errors.push(diagnostic(message.to_owned()));
         }
-        None => report.problems.push(problem(unknown(pattern, &entry.key))),
+        None => report.errors.push(diagnostic(unknown_key_message(pattern, &entry.key))),
     }
 }
 
 /// Keys whose value `0` has an effect: the first processor, and no swap space.
-const ZERO_COUNTS: [&str; 2] = ["services.*.cpuset", "services.*.mem_swappiness"];
+const ZERO_IS_SIGNIFICANT: [&str; 2] = ["services.*.cpuset", "services.*.mem_swappiness"];
 
 /// Whether the value equals the default: `privileged: false`.
-fn says_nothing(pattern: &str, node: &Node) -> bool {
+fn is_default(pattern: &str, node: &Node) -> bool {
     match &node.value {
         Value::Null => true,
         Value::Scalar(scalar) => match scalar.text.as_str() {
-            "0" => !ZERO_COUNTS.contains(&pattern),
+            "0" => !ZERO_IS_SIGNIFICANT.contains(&pattern),
             text => ["", "false", "no", "off"].contains(&text),
         },
         Value::List(items) => items.is_empty(),
@@ -82,41 +87,42 @@ fn says_nothing(pattern: &str, node: &Node) -> bool {
     }
 }
 
-fn unknown(pattern: &str, key: &str) -> String {
-    match nearest(pattern, key) {
+fn unknown_key_message(pattern: &str, key: &str) -> String {
+    match suggest_key(pattern, key) {
         Some(name) => format!("unknown key, did you mean \"{name}\"?"),
         None => "unknown key: remove it, or begin it with x- if it is your own".to_owned(),
     }
 }
 
 /// The known key that was probably meant.
-fn nearest(pattern: &str, key: &str) -> Option<&'static str> {
-    let siblings = crate::table::keys().filter_map(|known| match known.path.rsplit_once('.') {
-        Some((parent, name)) if parent == pattern => Some(name),
-        None if pattern.is_empty() => Some(known.path),
-        _ => None,
-    });
+fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
+    let siblings =
+        crate::schema::keys().filter_map(|schema_key| match schema_key.path.rsplit_once('.') {
+            Some((parent, name)) if parent == pattern => Some(name),
+            None if pattern.is_empty() => Some(schema_key.path),
+            _ => None,
+        });
     // A file may have a hundred thousand unknown keys.
     let length = key.chars().count();
     siblings
         .filter(|name| name.len().abs_diff(length) <= 2)
-        .map(|name| (distance(name, key), name))
+        .map(|name| (edit_distance(name, key), name))
         .filter(|(distance, name)| *distance <= 2 && *distance < name.len())
         .min()
         .map(|(_, name)| name)
 }
 
 /// Levenshtein distance: how many letters must be added, removed or changed to make `b` of `a`.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, from) in a.chars().enumerate() {
         let mut diagonal = row[0];
         row[0] = i + 1;
         for (j, to) in b.iter().enumerate() {
-            let changed = diagonal + usize::from(from != *to);
+            let substitution = diagonal + usize::from(from != *to);
             diagonal = row[j + 1];
-            row[j + 1] = changed.min(diagonal + 1).min(row[j] + 1);
+            row[j + 1] = substitution.min(diagonal + 1).min(row[j] + 1);
         }
     }
     row.last().copied().unwrap_or_default()
@@ -126,7 +132,7 @@ fn distance(a: &str, b: &str) -> usize {
 mod tests {
     use super::*;
 
-    fn checked(text: &str) -> Report {
+    fn check_text(text: &str) -> Report {
         let root = crate::yaml::parse(&"f.yaml".into(), text).unwrap();
         let mut report = Report::default();
         check(&root, &mut report);
@@ -134,8 +140,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_nobody_knows_are_refused_with_their_place() {
-        for (text, want) in [
+    fn rejects_unknown_keys_with_position() {
+        for (text, expected) in [
             (
                 "services:\n  web:\n    imgae: x\n",
                 "f.yaml:3:5: services.web.imgae: unknown key, did you mean \"image\"?",
@@ -159,19 +165,19 @@ mod tests {
                 "f.yaml:1:18: services.web.mem_limit: not supported: use deploy.resources",
             ),
         ] {
-            let report = checked(text);
-            assert_eq!(report.problems.len(), 1, "{text}");
-            assert_eq!(report.problems[0].to_string(), want);
+            let report = check_text(text);
+            assert_eq!(report.errors.len(), 1, "{text}");
+            assert_eq!(report.errors[0].to_string(), expected);
         }
     }
 
     #[test]
-    fn every_refused_key_is_refused_by_name() {
-        for key in crate::table::keys().filter(|key| key.status == Status::Refused) {
+    fn errors_name_every_unsupported_key() {
+        for key in crate::schema::keys().filter(|key| key.status == Status::Unsupported) {
             let text = sample(key.path);
-            let report = checked(&text);
-            assert_eq!(report.problems.len(), 1, "{text}");
-            let message = report.problems[0].to_string();
+            let report = check_text(&text);
+            assert_eq!(report.errors.len(), 1, "{text}");
+            let message = report.errors[0].to_string();
             assert!(message.contains("not supported: "), "{message}");
             assert!(message.contains(key.path.rsplit('.').next().unwrap()), "{message}");
         }
@@ -187,29 +193,29 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_ones_own_that_looks_like_one_of_ours_is_pointed_out() {
-        let report = checked("services: {web: {deploy: {x-shedule: 1 * * * *, x-team: a}}}");
-        assert!(report.problems.is_empty());
+    fn warns_about_misspelled_extension_key() {
+        let report = check_text("services: {web: {deploy: {x-shedule: 1 * * * *, x-team: a}}}");
+        assert!(report.errors.is_empty());
         let warnings: Vec<String> = report.warnings.iter().map(ToString::to_string).collect();
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains("did you mean \"x-schedule\"?"), "{warnings:?}");
     }
 
     #[test]
-    fn extensions_and_names_of_ones_own_pass() {
-        let report = checked(
+    fn accepts_extensions_and_user_defined_names() {
+        let report = check_text(
             "x-a: {b: c}\nservices:\n  x-y: {x-z: 1, labels: {foo: bar}, networks: {image: {}}}\n",
         );
-        assert!(report.problems.is_empty(), "{:?}", report.problems);
+        assert!(report.errors.is_empty(), "{:?}", report.errors);
     }
 
     #[test]
-    fn keys_without_effect_are_warned_of() {
-        let report = checked(
+    fn warns_about_ignored_keys() {
+        let report = check_text(
             "version: '3'\nservices: {web: {expose: [80], privileged: false, links: [], \
              mem_limit: 0}}\n",
         );
-        assert!(report.problems.is_empty());
+        assert!(report.errors.is_empty());
         assert_eq!(
             report.warnings,
             ["f.yaml:2:18: services.web.expose: ignored: within a network every port is open"]

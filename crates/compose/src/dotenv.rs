@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::interpolate::{self, Interpolated};
 
 /// Most bytes of all values. Each line may double what the one before it has made.
-const MAX_VALUES: usize = 16 << 20;
+const MAX_TOTAL_SIZE: usize = 16 << 20;
 
 /// A wrong line. It never shows a value: env files hold passwords.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -25,94 +25,94 @@ pub struct DotenvError {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dotenv {
     /// The lines in order; a key alone has no value.
-    pub lines: Vec<(String, Option<String>)>,
+    pub entries: Vec<(String, Option<String>)>,
     /// Dollar signs that stayed although a variable may have been meant: the line, and an explanation.
-    pub remarks: Vec<(usize, String)>,
+    pub warnings: Vec<(usize, String)>,
 }
 
 /// Parses the text. Variables are looked up in `env`, then in the lines before.
 pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, DotenvError> {
-    let mut known = env.clone();
+    let mut variables = env.clone();
     let mut file = Dotenv::default();
-    let mut reader = Reader {
+    let mut parser = Parser {
         text: text.trim_start_matches('\u{feff}'),
         line: 1,
-        left: MAX_VALUES,
-        remarks: Vec::new(),
+        remaining: MAX_TOTAL_SIZE,
+        warnings: Vec::new(),
     };
-    while let Some((key, value)) = reader.next(&known)? {
+    while let Some((key, value)) = parser.next_entry(&variables)? {
         if let Some(value) = &value {
-            known.entry(key.clone()).or_insert_with(|| value.clone());
+            variables.entry(key.clone()).or_insert_with(|| value.clone());
         }
-        file.lines.push((key, value));
+        file.entries.push((key, value));
     }
-    file.remarks = reader.remarks;
+    file.warnings = parser.warnings;
     Ok(file)
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     text: &'a str,
     line: usize,
     /// Bytes that values may have yet.
-    left: usize,
-    remarks: Vec<(usize, String)>,
+    remaining: usize,
+    warnings: Vec<(usize, String)>,
 }
 
-impl<'a> Reader<'a> {
-    fn next(
+impl<'a> Parser<'a> {
+    fn next_entry(
         &mut self,
-        known: &BTreeMap<String, String>,
+        variables: &BTreeMap<String, String>,
     ) -> Result<Option<(String, Option<String>)>, DotenvError> {
-        self.skip();
+        self.skip_blank_lines();
         if self.text.is_empty() {
             return Ok(None);
         }
-        let start = self.line;
+        let start_line = self.line;
         let end = self.text.find(['=', '\n']).unwrap_or(self.text.len());
         let has_value = self.text[end..].starts_with('=');
         let key = self.take(end).trim();
         let key = key.strip_prefix("export ").map_or(key, str::trim_start);
-        let key = checked(key, start)?;
+        let key = validate_key(key, start_line)?;
         if !has_value {
             return Ok(Some((key, None)));
         }
         self.take(1);
-        let value = match self.value(start)? {
-            Text::Literal(text) => text.to_owned(),
-            Text::Plain(text) => self.filled(text, Escapes::Unknown, known, start)?,
-            Text::Quoted(text) => self.filled(text, Escapes::Known, known, start)?,
+        let value = match self.value(start_line)? {
+            RawValue::Literal(text) => text.to_owned(),
+            RawValue::Plain(text) => self.expand(text, Escapes::Disabled, variables, start_line)?,
+            RawValue::Quoted(text) => self.expand(text, Escapes::Enabled, variables, start_line)?,
         };
         Ok(Some((key, Some(value))))
     }
 
     /// The value with each variable that is set filled in.
-    fn filled(
+    fn expand(
         &mut self,
         text: &str,
         escapes: Escapes,
-        known: &BTreeMap<String, String>,
-        start: usize,
+        variables: &BTreeMap<String, String>,
+        start_line: usize,
     ) -> Result<String, DotenvError> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(index) = rest.find(['\\', '$']) {
             out.push_str(&rest[..index]);
             rest = &rest[index..];
-            let (piece, length) = match (escapes, rest.strip_prefix('\\')) {
-                (Escapes::Known, Some(after)) => unescaped(after),
-                (Escapes::Unknown, Some(_)) => ("\\".to_owned(), 1),
-                (_, None) => self.placeholder(rest, known, start)?,
+            let (replacement, length) = match (escapes, rest.strip_prefix('\\')) {
+                (Escapes::Enabled, Some(after)) => unescape(after),
+                (Escapes::Disabled, Some(_)) => ("\\".to_owned(), 1),
+                (_, None) => self.placeholder(rest, variables, start_line)?,
             };
-            out.push_str(&piece);
-            if out.len() > self.left {
+            out.push_str(&replacement);
+            if out.len() > self.remaining {
                 let message =
-                    format!("with this one, the values are longer than {MAX_VALUES} bytes");
-                return Err(error(start, message));
+                    format!("with this one, the values are longer than {MAX_TOTAL_SIZE} bytes");
+                return Err(error(start_line, message));
             }
             rest = &rest[length..];
         }
         out.push_str(rest);
-        self.left = self.left.saturating_sub(out.len());
+        self.remaining = self.remaining.saturating_sub(out.len());
         Ok(out)
     }
 
@@ -120,29 +120,34 @@ impl<'a> Reader<'a> {
     fn placeholder(
         &mut self,
         text: &str,
-        known: &BTreeMap<String, String>,
-        start: usize,
+        variables: &BTreeMap<String, String>,
+        start_line: usize,
     ) -> Result<(String, usize), DotenvError> {
         if text.starts_with("$$") {
             return Ok(("$".into(), 2));
         }
-        let Some(length) = interpolate::braced(text) else {
-            return Ok(self.unbraced(text, known, start));
+        let Some(length) = interpolate::braced_length(text) else {
+            return Ok(self.unbraced(text, variables, start_line));
         };
-        let written = &text[..length];
-        match interpolate::interpolate(written, known) {
+        let raw = &text[..length];
+        match interpolate::interpolate(raw, variables) {
             Ok(Interpolated { text, missing, .. }) if missing.is_empty() => Ok((text, length)),
-            Ok(filled) => {
-                self.remarks.extend(filled.missing.into_iter().map(|name| {
-                    (start, format!("the variable {name} is not set: ${{{name}}} stays as it is"))
+            Ok(result) => {
+                self.warnings.extend(result.missing.into_iter().map(|name| {
+                    (
+                        start_line,
+                        format!("the variable {name} is not set: ${{{name}}} stays as it is"),
+                    )
                 }));
-                Ok((written.to_owned(), length))
+                Ok((raw.to_owned(), length))
             }
             Err(interpolate::InterpolateError::InvalidTemplate(_)) => Ok(("$".into(), 1)),
             Err(interpolate::InterpolateError::RequiredMissing { name, .. }) => {
-                Err(error(start, format!("the required variable {name} is not set")))
+                Err(error(start_line, format!("the required variable {name} is not set")))
             }
-            Err(why @ interpolate::InterpolateError::TooLong) => Err(error(start, why.to_string())),
+            Err(err @ interpolate::InterpolateError::TooLong) => {
+                Err(error(start_line, err.to_string()))
+            }
         }
     }
 
@@ -150,8 +155,8 @@ impl<'a> Reader<'a> {
     fn unbraced(
         &mut self,
         text: &str,
-        known: &BTreeMap<String, String>,
-        start: usize,
+        variables: &BTreeMap<String, String>,
+        start_line: usize,
     ) -> (String, usize) {
         let in_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let end = text[1..].find(|c| !in_name(c)).map_or(text.len(), |end| end + 1);
@@ -159,20 +164,20 @@ impl<'a> Reader<'a> {
         if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
             return ("$".into(), 1);
         }
-        if let Some(value) = known.get(name) {
+        if let Some(value) = variables.get(name) {
             return (value.clone(), end);
         }
-        let remark = "a dollar sign stays as it is, as no variable of the name after it is set: \
+        let warning = "a dollar sign stays as it is, as no variable of the name after it is set: \
                       put the value into single quotes if that is meant";
-        let remark = (start, remark.to_owned());
-        if self.remarks.last() != Some(&remark) {
-            self.remarks.push(remark);
+        let warning = (start_line, warning.to_owned());
+        if self.warnings.last() != Some(&warning) {
+            self.warnings.push(warning);
         }
         ("$".into(), 1)
     }
 
     /// Skips blank lines and comments.
-    fn skip(&mut self) {
+    fn skip_blank_lines(&mut self) {
         loop {
             let blank = self.text.len() - self.text.trim_start().len();
             self.take(blank);
@@ -184,24 +189,24 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn value(&mut self, start: usize) -> Result<Text<'a>, DotenvError> {
+    fn value(&mut self, start_line: usize) -> Result<RawValue<'a>, DotenvError> {
         let indent = self.text.len() - self.text.trim_start_matches([' ', '\t']).len();
         self.take(indent);
         let text = match self.text.chars().next() {
-            Some('\'') => Text::Literal(self.quoted('\'', start)?),
-            Some('"') => Text::Quoted(self.quoted('"', start)?),
-            _ => return Ok(Text::Plain(self.bare())),
+            Some('\'') => RawValue::Literal(self.quoted('\'', start_line)?),
+            Some('"') => RawValue::Quoted(self.quoted('"', start_line)?),
+            _ => return Ok(RawValue::Plain(self.rest_of_line())),
         };
-        let rest = self.bare();
+        let rest = self.rest_of_line();
         if rest.is_empty() {
             Ok(text)
         } else {
-            Err(error(start, "text after the closing quote".into()))
+            Err(error(start_line, "text after the closing quote".into()))
         }
     }
 
     /// Reads a quoted text, which may span several lines.
-    fn quoted(&mut self, quote: char, start: usize) -> Result<&'a str, DotenvError> {
+    fn quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
         self.take(1);
         let mut escaped = false;
         for (index, c) in self.text.char_indices() {
@@ -212,11 +217,11 @@ impl<'a> Reader<'a> {
             }
             escaped = quote == '"' && c == '\\' && !escaped;
         }
-        Err(error(start, format!("a {quote} is not closed")))
+        Err(error(start_line, format!("a {quote} is not closed")))
     }
 
     /// The rest of the line without its comment.
-    fn bare(&mut self) -> &'a str {
+    fn rest_of_line(&mut self) -> &'a str {
         let end = self.text.find('\n').unwrap_or(self.text.len());
         let line = self.take(end);
         let comment = line
@@ -227,15 +232,15 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, length: usize) -> &'a str {
-        let (taken, rest) = self.text.split_at(length);
-        self.line += taken.matches('\n').count();
+        let (head, rest) = self.text.split_at(length);
+        self.line += head.matches('\n').count();
         self.text = rest;
-        taken
+        head
     }
 }
 
 /// A value as it stands in the file, without its quotes.
-enum Text<'a> {
+enum RawValue<'a> {
     Literal(&'a str),
     Plain(&'a str),
     Quoted(&'a str),
@@ -244,26 +249,26 @@ enum Text<'a> {
 /// Whether a backslash escapes the next character.
 #[derive(Clone, Copy)]
 enum Escapes {
-    Known,
-    Unknown,
+    Enabled,
+    Disabled,
 }
 
 /// The character that a backslash and the text after it stand for, and their length.
-fn unescaped(after: &str) -> (String, usize) {
+fn unescape(after: &str) -> (String, usize) {
     let Some(next) = after.chars().next() else { return ("\\".into(), 1) };
-    let piece = match next {
+    let replacement = match next {
         'n' => "\n".to_owned(),
         'r' => "\r".to_owned(),
         't' => "\t".to_owned(),
         '$' | '"' | '\\' => next.to_string(),
         other => format!("\\{other}"),
     };
-    (piece, 1 + next.len_utf8())
+    (replacement, 1 + next.len_utf8())
 }
 
-fn checked(key: &str, line: usize) -> Result<String, DotenvError> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
-    if !key.is_empty() && key.chars().all(fits) {
+fn validate_key(key: &str, line: usize) -> Result<String, DotenvError> {
+    let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    if !key.is_empty() && key.chars().all(is_key_char) {
         Ok(key.to_owned())
     } else {
         Err(error(line, "want KEY=value, with a key of letters, digits, _, - and .".into()))
@@ -284,13 +289,13 @@ mod tests {
 
     fn value(text: &str) -> Option<String> {
         let file = parse(text, &env()).unwrap();
-        assert_eq!(file.lines.len(), 1, "{text:?}");
-        file.lines[0].1.clone()
+        assert_eq!(file.entries.len(), 1, "{text:?}");
+        file.entries[0].1.clone()
     }
 
     #[test]
-    fn every_form_of_a_line_is_read() {
-        for (text, want) in [
+    fn parses_all_line_forms() {
+        for (text, expected) in [
             ("A=b", Some("b")),
             ("  export A = b ", Some("b")),
             ("A=", Some("")),
@@ -310,40 +315,40 @@ mod tests {
             ("A=a=b", Some("a=b")),
             ("\u{feff}# c\r\n\r\nA=b\r\n", Some("b")),
         ] {
-            assert_eq!(value(text).as_deref(), want, "{text:?}");
+            assert_eq!(value(text).as_deref(), expected, "{text:?}");
         }
     }
 
     #[test]
-    fn a_dollar_sign_without_a_variable_stays_and_its_line_is_told() {
+    fn preserves_unresolved_dollar_sign_with_warning() {
         for text in ["tiger$Forest9", "$apr1$Qx7d$abcDEF", "$HOSTS", "x$", "$5", "${}", "${"] {
             for quoted in [text.to_owned(), format!("\"{text}\"")] {
                 let file = parse(&format!("B=1\nA={quoted}"), &env()).unwrap();
-                assert_eq!(file.lines[1].1.as_deref(), Some(text));
-                let lines: Vec<usize> = file.remarks.iter().map(|(line, _)| *line).collect();
-                let may_be_a_name = text.contains(['F', 'Q', 'H']);
-                assert_eq!(lines, if may_be_a_name { vec![2] } else { vec![] }, "{text}");
-                assert!(!format!("{:?}", file.remarks).contains("Forest9"));
+                assert_eq!(file.entries[1].1.as_deref(), Some(text));
+                let lines: Vec<usize> = file.warnings.iter().map(|(line, _)| *line).collect();
+                let is_variable_like = text.contains(['F', 'Q', 'H']);
+                assert_eq!(lines, if is_variable_like { vec![2] } else { vec![] }, "{text}");
+                assert!(!format!("{:?}", file.warnings).contains("Forest9"));
             }
         }
     }
 
     #[test]
-    fn a_placeholder_of_nothing_stays_and_is_told() {
+    fn preserves_unset_placeholder_with_warning() {
         let file = parse("A=1\nB=x${NOPE}y\n", &env()).unwrap();
-        assert_eq!(file.lines[1].1.as_deref(), Some("x${NOPE}y"));
-        let told = "the variable NOPE is not set: ${NOPE} stays as it is";
-        assert_eq!(file.remarks, [(2, told.to_owned())]);
+        assert_eq!(file.entries[1].1.as_deref(), Some("x${NOPE}y"));
+        let expected = "the variable NOPE is not set: ${NOPE} stays as it is";
+        assert_eq!(file.warnings, [(2, expected.to_owned())]);
     }
 
     #[test]
-    fn later_lines_see_earlier_ones_and_the_environment_wins() {
+    fn environment_overrides_earlier_lines() {
         let file = parse("HOST=file\nA=1\nB=${A}${HOST}\n", &env()).unwrap();
-        assert_eq!(file.lines[2], ("B".to_owned(), Some("1db".to_owned())));
+        assert_eq!(file.entries[2], ("B".to_owned(), Some("1db".to_owned())));
     }
 
     #[test]
-    fn lines_that_double_each_other_do_not_fill_the_memory() {
+    fn limits_exponential_expansion() {
         let mut text = "A0=0123456789\n".to_owned();
         (0..100).for_each(|n| text.push_str(&format!("A{}=$A{n}${{A{n}}}\n", n + 1)));
         let error = parse(&text, &env()).unwrap_err();
@@ -351,15 +356,15 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named_and_its_value_not_shown() {
-        for (text, want) in [
+    fn errors_include_line_but_not_value() {
+        for (text, expected) in [
             ("A=1\nB C=s3cret", "line 2: want KEY=value"),
             ("A=1\n\n=s3cret", "line 3: want KEY=value"),
             ("A='s3cret", "line 1: a ' is not closed"),
             ("A='x' s3cret", "line 1: text after the closing quote"),
         ] {
             let message = parse(text, &env()).unwrap_err().to_string();
-            assert!(message.starts_with(want), "{text:?}: {message}");
+            assert!(message.starts_with(expected), "{text:?}: {message}");
             assert!(!message.contains("s3cret"), "{message}");
         }
     }

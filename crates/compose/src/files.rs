@@ -8,22 +8,22 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::dotenv;
-use crate::problem::{Position, Problem, Report};
 use crate::stack::Source;
 
 /// Largest compose or env file; the biggest real ones are a hundredth of it.
-const MAX_TEXT: usize = 4 << 20;
+const MAX_TEXT_SIZE: usize = 4 << 20;
 
 /// Device number of `/dev/null` (1:3), which stands for an empty file.
 const NULL_DEVICE: u64 = 0x103;
 
 /// File systems of the kernel.
-const KERNEL: [&str; 2] = ["/proc", "/sys"];
+const PSEUDO_FS_ROOTS: [&str; 2] = ["/proc", "/sys"];
 
 /// Where a file's relative paths and variables come from.
 #[derive(Debug)]
-pub struct Place {
+pub struct LoadContext {
     /// Folder of the first source, absolute.
     pub base: PathBuf,
     /// The process's environment over `.env`.
@@ -32,7 +32,7 @@ pub struct Place {
     is_isolated: bool,
 }
 
-impl Place {
+impl LoadContext {
     /// Creates a place without variables and without access to local files.
     pub fn isolated() -> Self {
         Self { base: "/".into(), env: BTreeMap::new(), is_isolated: true }
@@ -62,40 +62,43 @@ impl Place {
         sources: &[Source],
         env: &BTreeMap<String, String>,
         report: &mut Report,
-    ) -> Result<Self, Problem> {
-        let folder = match sources.first() {
+    ) -> Result<Self, Diagnostic> {
+        let dir = match sources.first() {
             Some(Source::File(path)) => path.parent().unwrap_or(Path::new("")),
             _ => Path::new(""),
         };
-        let shown = folder.join(".env");
-        let nowhere = |message: String| Problem { at: None, path: String::new(), message };
-        let base = std::path::absolute(Path::new(".").join(folder))
-            .map_err(|error| nowhere(format!("cannot find {}: {error}", folder.display())))?;
-        let mut known = BTreeMap::new();
+        let env_path = dir.join(".env");
+        let global_error =
+            |message: String| Diagnostic { position: None, path: String::new(), message };
+        let base = std::path::absolute(Path::new(".").join(dir))
+            .map_err(|error| global_error(format!("cannot find {}: {error}", dir.display())))?;
+        let mut variables = BTreeMap::new();
         match read_text(&base.join(".env")) {
             Ok(text) => {
-                let at = |line| place_of(&shown.display().to_string(), line);
-                let file = dotenv::parse(&text, env).map_err(|error| Problem {
-                    at: Some(at(error.line)),
+                let position_of = |line| line_position(&env_path.display().to_string(), line);
+                let file = dotenv::parse(&text, env).map_err(|error| Diagnostic {
+                    position: Some(position_of(error.line)),
                     path: String::new(),
                     message: error.message,
                 })?;
-                for (line, remark) in file.remarks {
-                    report.warn(&at(line), "", remark);
+                for (line, warning) in file.warnings {
+                    report.warn(&position_of(line), "", warning);
                 }
-                known.extend(file.lines.into_iter().filter_map(|(key, value)| Some((key, value?))));
+                variables.extend(
+                    file.entries.into_iter().filter_map(|(key, value)| Some((key, value?))),
+                );
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                return Err(nowhere(format!("cannot read {}: {error}", shown.display())));
+                return Err(global_error(format!("cannot read {}: {error}", env_path.display())));
             }
         }
-        known.extend(env.iter().map(|(key, value)| (key.clone(), value.clone())));
-        Ok(Self { base: normal(&base), env: known, is_isolated: false })
+        variables.extend(env.iter().map(|(key, value)| (key.clone(), value.clone())));
+        Ok(Self { base: clean_path(&base), env: variables, is_isolated: false })
     }
 
     /// The absolute path for a path in a compose file; `~` is the user's home.
-    pub fn path(&self, text: &str) -> PathBuf {
+    pub fn resolve_path(&self, text: &str) -> PathBuf {
         let home = || self.env.get("HOME").map_or("/", String::as_str);
         let path = match text.strip_prefix('~') {
             Some("") => PathBuf::from(home()),
@@ -104,17 +107,17 @@ impl Place {
             }
             _ => self.base.join(text),
         };
-        normal(&path)
+        clean_path(&path)
     }
 }
 
 /// A source's name in messages, and its text.
-pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Problem> {
+pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Diagnostic> {
     match source {
         Source::Stdin(text) => Ok(("<stdin>".into(), text.clone())),
         Source::File(path) => {
-            let text = read_text(path).map_err(|error| Problem {
-                at: None,
+            let text = read_text(path).map_err(|error| Diagnostic {
+                position: None,
                 path: String::new(),
                 message: format!("cannot read {}: {error}", path.display()),
             })?;
@@ -125,7 +128,7 @@ pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Problem> {
 
 /// Reads a text file.
 fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = read_bytes(path, MAX_TEXT)?;
+    let bytes = read_bytes(path, MAX_TEXT_SIZE)?;
     String::from_utf8(bytes).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }
 
@@ -137,17 +140,17 @@ fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
         return Ok(Vec::new());
     }
     // Some files of the kernel look regular and never end.
-    let in_kernel = std::fs::canonicalize(path)
-        .is_ok_and(|real| KERNEL.iter().any(|root| real.starts_with(root)));
-    if !kind.is_file() || in_kernel {
-        let what = match kind {
-            _ if in_kernel => "a view into the kernel",
+    let is_pseudo_file = std::fs::canonicalize(path)
+        .is_ok_and(|real| PSEUDO_FS_ROOTS.iter().any(|root| real.starts_with(root)));
+    if !kind.is_file() || is_pseudo_file {
+        let description = match kind {
+            _ if is_pseudo_file => "a view into the kernel",
             _ if kind.is_dir() => "a folder",
             _ if kind.is_fifo() => "a pipe",
             _ if kind.is_socket() => "a socket",
             _ => "a device",
         };
-        return Err(io::Error::other(format!("it is {what}, not a file")));
+        return Err(io::Error::other(format!("it is {description}, not a file")));
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(max as u64 + 1).read_to_end(&mut bytes)?;
@@ -158,21 +161,21 @@ fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
     }
 }
 
-fn place_of(file: &str, line: usize) -> Position {
+fn line_position(file: &str, line: usize) -> Position {
     Position { file: file.into(), line, column: 1 }
 }
 
 /// Removes `.` and `..` by the text alone, because the path may be one of another node.
-fn normal(path: &Path) -> PathBuf {
-    path.components().fold(PathBuf::new(), |mut normal, component| {
+fn clean_path(path: &Path) -> PathBuf {
+    path.components().fold(PathBuf::new(), |mut cleaned, component| {
         match component {
             Component::CurDir => {}
             Component::ParentDir => {
-                normal.pop();
+                cleaned.pop();
             }
-            other => normal.push(other),
+            other => cleaned.push(other),
         }
-        normal
+        cleaned
     })
 }
 
@@ -181,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_a_path_and_is_no_file_is_refused_at_once() {
+    fn rejects_non_regular_files_without_blocking() {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());

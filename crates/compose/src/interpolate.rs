@@ -9,7 +9,7 @@ const MAX_DEPTH: usize = 16;
 /// Most bytes of a text with its variables, as many as a file may have. Each variable may be long, and come often.
 const MAX_LENGTH: usize = 4 << 20;
 /// Characters of a wrong placeholder that its message shows.
-const SHOWN: usize = 40;
+const MAX_EXCERPT_CHARS: usize = 40;
 
 /// A text with its variables filled in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,10 +19,10 @@ pub struct Interpolated {
     /// Variables that are not set and have no default: they became empty.
     pub missing: Vec<String>,
     /// Placeholders without braces whose following text was taken as their default: `$TAG-x`.
-    pub tails: Vec<String>,
+    pub unbraced_defaults: Vec<String>,
     /// Texts within a default that stayed as written and would be replaced outside of one: `$$`, and `$NAME` of a variable
     /// that is set.
-    pub kept: Vec<String>,
+    pub unexpanded: Vec<String>,
 }
 
 /// Why a text cannot be filled in.
@@ -52,23 +52,23 @@ pub fn interpolate(
     template: &str,
     env: &BTreeMap<String, String>,
 ) -> Result<Interpolated, InterpolateError> {
-    let mut filler = Filler { env, out: Interpolated::default() };
-    filler.out.text = filler.expand(template, 0)?;
-    Ok(filler.out)
+    let mut interpolator = Interpolator { env, out: Interpolated::default() };
+    interpolator.out.text = interpolator.expand(template, 0)?;
+    Ok(interpolator.out)
 }
 
 /// Length of the `${…}` that `text` begins with.
-pub(crate) fn braced(text: &str) -> Option<usize> {
+pub(crate) fn braced_length(text: &str) -> Option<usize> {
     let inside = text.strip_prefix("${")?;
     closing_brace(inside).ok()?.map(|end| end + 3)
 }
 
-struct Filler<'a> {
+struct Interpolator<'a> {
     env: &'a BTreeMap<String, String>,
     out: Interpolated,
 }
 
-impl Filler<'_> {
+impl Interpolator<'_> {
     fn expand(&mut self, template: &str, depth: usize) -> Result<String, InterpolateError> {
         let mut text = String::with_capacity(template.len());
         let mut rest = template;
@@ -80,14 +80,16 @@ impl Filler<'_> {
                 text.push('$');
                 rest = escaped;
             } else if let Some(inside) = after.strip_prefix('{') {
-                let end = closing_brace(inside).map_err(|TooDeep| invalid(placeholder))?;
-                let end = end.or_else(|| inside.find('}')).ok_or_else(|| invalid(placeholder))?;
-                let shown = &placeholder[..end + 3];
-                text.push_str(&self.replace(&inside[..end], shown, depth)?);
+                let end = closing_brace(inside).map_err(|TooDeep| invalid_template(placeholder))?;
+                let end = end
+                    .or_else(|| inside.find('}'))
+                    .ok_or_else(|| invalid_template(placeholder))?;
+                let raw = &placeholder[..end + 3];
+                text.push_str(&self.evaluate(&inside[..end], raw, depth)?);
                 rest = &inside[end + 1..];
             } else {
-                let end = self.unbraced(after);
-                text.push_str(&self.replace(&after[..end], placeholder, depth)?);
+                let end = self.unbraced_length(after);
+                text.push_str(&self.evaluate(&after[..end], placeholder, depth)?);
                 rest = &after[end..];
             }
             check_length(&text)?;
@@ -97,20 +99,20 @@ impl Filler<'_> {
     }
 
     /// Fills in a default, in which only placeholders with braces are replaced.
-    fn default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
+    fn expand_default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(dollar) = rest.find('$') {
             out.push_str(&rest[..dollar]);
             rest = &rest[dollar..];
-            let length = match braced(rest) {
+            let length = match braced_length(rest) {
                 Some(length) => {
                     let body = &rest[2..length - 1];
-                    out.push_str(&self.replace(body, &rest[..length], depth)?);
+                    out.push_str(&self.evaluate(body, &rest[..length], depth)?);
                     length
                 }
                 None => {
-                    let length = self.literal(&rest[1..]) + 1;
+                    let length = self.literal_length(&rest[1..]) + 1;
                     out.push_str(&rest[..length]);
                     length
                 }
@@ -123,20 +125,20 @@ impl Filler<'_> {
     }
 
     /// Length of the text after a dollar sign that stays as written with it.
-    fn literal(&mut self, after: &str) -> usize {
+    fn literal_length(&mut self, after: &str) -> usize {
         let name = &after[..name_length(after)];
         if after.starts_with('$') {
-            self.out.kept.push("$$".to_owned());
+            self.out.unexpanded.push("$$".to_owned());
             return 1;
         }
         if self.env.contains_key(name) {
-            self.out.kept.push(format!("${name}"));
+            self.out.unexpanded.push(format!("${name}"));
         }
         name.len()
     }
 
     /// Length of a placeholder without braces.
-    fn unbraced(&mut self, after: &str) -> usize {
+    fn unbraced_length(&mut self, after: &str) -> usize {
         let name = name_length(after);
         let tail = &after[name..];
         let operator = tail.strip_prefix(':').unwrap_or(tail);
@@ -144,20 +146,20 @@ impl Filler<'_> {
             return name;
         }
         let end = after.find('}').unwrap_or(after.len());
-        self.out.tails.push(format!("${}", &after[..end]));
+        self.out.unbraced_defaults.push(format!("${}", &after[..end]));
         end
     }
 
     /// The value of `VAR`, `VAR:-default` and so on.
-    fn replace(
+    fn evaluate(
         &mut self,
         body: &str,
-        shown: &str,
+        raw: &str,
         depth: usize,
     ) -> Result<String, InterpolateError> {
         let (name, rest) = body.split_at(name_length(body));
         if name.is_empty() || depth > MAX_DEPTH {
-            return Err(invalid(shown));
+            return Err(invalid_template(raw));
         }
         let (strict, operator) = match rest.strip_prefix(':') {
             Some(operator) => (true, operator),
@@ -166,32 +168,32 @@ impl Filler<'_> {
         let value = self.env.get(name).filter(|value| !(strict && value.is_empty())).cloned();
         let argument = operator.get(1..).unwrap_or_default();
         match (operator.chars().next(), value) {
-            (None, _) if strict => Err(invalid(shown)),
+            (None, _) if strict => Err(invalid_template(raw)),
             (None, Some(value)) | (Some('-' | '?'), Some(value)) => Ok(value),
             (None, None) => {
                 self.out.missing.push(name.to_owned());
                 Ok(String::new())
             }
-            (Some('-'), None) => self.default(argument, depth + 1),
+            (Some('-'), None) => self.expand_default(argument, depth + 1),
             (Some('+'), Some(_)) => self.expand(argument, depth + 1),
             (Some('+'), None) => Ok(String::new()),
             (Some('?'), None) => Err(InterpolateError::RequiredMissing {
                 name: name.to_owned(),
                 message: argument.to_owned(),
             }),
-            (Some(_), _) => Err(invalid(shown)),
+            (Some(_), _) => Err(invalid_template(raw)),
         }
     }
 }
 
 /// An error that shows the beginning of the placeholder, which may be long.
-fn invalid(placeholder: &str) -> InterpolateError {
+fn invalid_template(placeholder: &str) -> InterpolateError {
     let line = placeholder.lines().next().unwrap_or_default();
-    let mut shown: String = line.chars().take(SHOWN).collect();
-    if shown.len() < placeholder.len() {
-        shown.push('…');
+    let mut excerpt: String = line.chars().take(MAX_EXCERPT_CHARS).collect();
+    if excerpt.len() < placeholder.len() {
+        excerpt.push('…');
     }
-    InterpolateError::InvalidTemplate(shown)
+    InterpolateError::InvalidTemplate(excerpt)
 }
 
 /// Length of the variable's name that `text` starts with.
@@ -243,8 +245,8 @@ mod tests {
 
     /// The first nine are cases of the format's conformance suite.
     #[test]
-    fn every_form_is_filled_in() {
-        for (template, want) in [
+    fn interpolates_all_placeholder_forms() {
+        for (template, expected) in [
             ("img:${EMPTY}", "img:"),
             ("${NOPE-d1}", "d1"),
             ("${EMPTY:-d1}", "d1"),
@@ -271,12 +273,12 @@ mod tests {
             ("no variables", "no variables"),
             ("ü$TAG", "üv9"),
         ] {
-            assert_eq!(interpolate(template, &env()).unwrap().text, want, "{template}");
+            assert_eq!(interpolate(template, &env()).unwrap().text, expected, "{template}");
         }
     }
 
     #[test]
-    fn what_is_no_placeholder_is_refused() {
+    fn rejects_invalid_placeholders() {
         for template in [
             "${}", "${ TAG}", "$", "a$ b", "$5", "${TAG", "${TAG!x}", "${TAG:}", "${1A}", "${TAGé}",
         ] {
@@ -286,46 +288,46 @@ mod tests {
     }
 
     #[test]
-    fn a_required_variable_says_what_the_file_says() {
+    fn required_variable_error_includes_custom_message() {
         for (template, name, message) in
             [("${EMPTY:?set EMPTY}", "EMPTY", "set EMPTY"), ("${NOPE?gone}", "NOPE", "gone")]
         {
             let error = interpolate(template, &env()).unwrap_err();
-            let want = format!("required variable {name} is missing a value: {message}");
-            assert_eq!(error.to_string(), want);
+            let expected = format!("required variable {name} is missing a value: {message}");
+            assert_eq!(error.to_string(), expected);
         }
     }
 
     #[test]
-    fn missing_variables_and_tails_are_told() {
-        let filled = interpolate("$NOPE ${GONE} $TAG-x", &env()).unwrap();
-        assert_eq!(filled.missing, ["NOPE", "GONE"]);
-        assert_eq!(filled.tails, ["$TAG-x"]);
-        let filled = interpolate("${NOPE:-$TAG $GONE $$}", &env()).unwrap();
-        assert_eq!(filled.kept, ["$TAG", "$$"]);
+    fn reports_missing_variables_and_unbraced_defaults() {
+        let result = interpolate("$NOPE ${GONE} $TAG-x", &env()).unwrap();
+        assert_eq!(result.missing, ["NOPE", "GONE"]);
+        assert_eq!(result.unbraced_defaults, ["$TAG-x"]);
+        let result = interpolate("${NOPE:-$TAG $GONE $$}", &env()).unwrap();
+        assert_eq!(result.unexpanded, ["$TAG", "$$"]);
     }
 
     #[test]
-    fn a_wrong_placeholder_is_shown_in_one_short_line() {
+    fn truncates_invalid_placeholder_in_error() {
         let template = format!("$(a\n{}", "b\n".repeat(1000));
-        let shown = interpolate(&template, &env()).unwrap_err().to_string();
-        assert!(shown.starts_with("invalid interpolation format: \"$(a…\"; you"), "{shown}");
+        let message = interpolate(&template, &env()).unwrap_err().to_string();
+        assert!(message.starts_with("invalid interpolation format: \"$(a…\"; you"), "{message}");
     }
 
     #[test]
-    fn endless_nesting_is_refused_at_once() {
-        let begun = std::time::Instant::now();
+    fn rejects_excessive_nesting_quickly() {
+        let start = std::time::Instant::now();
         let nested = format!("{}x{}", "${A:-".repeat(5000), "}".repeat(5000));
         for template in [nested, "${A:-${b}".repeat(100_000), "${".repeat(1 << 20)] {
             assert!(interpolate(&template, &env()).is_err());
         }
         let template = format!("${{A:-{}}}", "${A:-x}".repeat(100_000));
         assert!(interpolate(&template, &env()).is_ok());
-        assert!(begun.elapsed().as_secs() < 5, "{:?}", begun.elapsed());
+        assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     }
 
     #[test]
-    fn a_long_variable_does_not_fill_the_memory() {
+    fn limits_size_of_interpolated_value() {
         let env = [("A".to_owned(), "x".repeat(1 << 20))].into();
         for template in ["$A".repeat(1 << 20), format!("${{B:-{}}}", "${A}".repeat(1 << 20))] {
             assert_eq!(interpolate(&template, &env), Err(InterpolateError::TooLong));

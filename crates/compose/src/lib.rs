@@ -13,16 +13,16 @@
 
 mod check;
 mod convert;
+mod diagnostic;
 mod dotenv;
 mod files;
 mod merge;
 mod node;
-mod portable;
-mod problem;
+mod normalize;
 mod render;
-mod shape;
+mod resolve_paths;
+mod schema;
 mod stack;
-mod table;
 mod variables;
 mod view;
 mod yaml;
@@ -34,18 +34,18 @@ pub mod volume;
 use std::collections::BTreeMap;
 
 pub use convert::{effective_capabilities, scoped_name};
+pub use diagnostic::{ComposeErrors, Diagnostic, Position};
 pub use interpolate::{InterpolateError, Interpolated, interpolate};
-pub use problem::{ComposeErrors, Position, Problem};
+pub use schema::{Key, Status, keys, support_matrix};
 pub use stack::{
     IMAGE_LABEL, NAMESPACE_LABEL, Source, Stack, StackBuild, StackConfig, StackNetwork,
     StackSecret, StackService,
 };
-pub use table::{Key, Status, keys, support_matrix};
 
-use files::Place;
+use diagnostic::Report;
+use files::LoadContext;
 use node::{Node, Value};
-use problem::Report;
-use shape::Shaper;
+use normalize::Normalizer;
 
 /// Reads, merges and converts `sources` into the specs of the stack `stack`.
 ///
@@ -57,28 +57,28 @@ pub fn load(
     stack: &str,
 ) -> Result<Stack, ComposeErrors> {
     let mut report = Report::default();
-    let place = Place::new(sources, env, &mut report)?;
-    load_at(sources, &place, stack, report)
+    let context = LoadContext::new(sources, env, &mut report)?;
+    load_with_context(sources, &context, stack, report)
 }
 
 /// Like [`load`], for untrusted sources. No variable is set, no `.env` file is read, and a reference to a local file is an error.
 pub fn load_isolated(sources: &[Source], stack: &str) -> Result<Stack, ComposeErrors> {
-    load_at(sources, &Place::isolated(), stack, Report::default())
+    load_with_context(sources, &LoadContext::isolated(), stack, Report::default())
 }
 
-fn load_at(
+fn load_with_context(
     sources: &[Source],
-    place: &Place,
+    context: &LoadContext,
     stack: &str,
     mut report: Report,
 ) -> Result<Stack, ComposeErrors> {
-    if let Err(error) = swarm_api::name::service(stack) {
-        return Err(nowhere(format!("invalid stack name: {error}")).into());
+    if let Err(error) = swarm_api::name::validate_service(stack) {
+        return Err(global_error(format!("invalid stack name: {error}")).into());
     }
-    let root = read(sources, place, true, &mut report)?;
-    let converted = convert::convert(&root, stack, place, &mut report);
-    if converted.services.is_empty() && report.problems.is_empty() {
-        report.problems.push(nowhere("there are no services in the compose file".into()));
+    let root = read_merged(sources, context, true, &mut report)?;
+    let converted = convert::convert(&root, stack, context, &mut report);
+    if converted.services.is_empty() && report.errors.is_empty() {
+        report.errors.push(global_error("there are no services in the compose file".into()));
     }
     let (stack, warnings) = report.finish(converted)?;
     Ok(Stack { warnings, ..stack })
@@ -95,7 +95,7 @@ pub struct Rendered {
 
 /// A JSON value as a document in YAML.
 pub fn to_yaml(value: &serde_json::Value) -> String {
-    render::render(&render::tree(value))
+    render::render(&render::from_json(value))
 }
 
 /// Reads and merges `sources` and shows them as one canonical YAML document, for `stack config`.
@@ -109,10 +109,10 @@ pub fn render(
     interpolate: bool,
 ) -> Result<Rendered, ComposeErrors> {
     let mut report = Report::default();
-    let place = Place::new(sources, env, &mut report)?;
-    let mut root = read(sources, &place, interpolate, &mut report)?;
-    portable::warn_of_lost(&root, &place, env, &mut report);
-    portable::settle(&mut root, &place, interpolate);
+    let context = LoadContext::new(sources, env, &mut report)?;
+    let mut root = read_merged(sources, &context, interpolate, &mut report)?;
+    resolve_paths::warn_dotenv_only(&root, &context, env, &mut report);
+    resolve_paths::resolve(&mut root, &context, interpolate);
     let (mut root, warnings) = report.finish(root)?;
     if interpolate {
         variables::escape(&mut root, "");
@@ -122,27 +122,28 @@ pub fn render(
 
 /// One tree of all sources, in long forms. Files that cannot be read at all end it; other problems
 /// are noted.
-fn read(
+fn read_merged(
     sources: &[Source],
-    place: &Place,
+    context: &LoadContext,
     interpolate: bool,
     report: &mut Report,
 ) -> Result<Node, ComposeErrors> {
     let mut roots = Vec::new();
-    let mut unreadable = Vec::new();
+    let mut read_errors = Vec::new();
     let mut complete = true;
     for source in sources {
-        match read_one(source) {
+        match parse_source(source) {
             Ok(mut root) => {
-                complete &= !interpolate || variables::fill_in(&mut root, "", &place.env, report);
+                complete &= !interpolate
+                    || variables::interpolate_tree(&mut root, "", &context.env, report);
                 check::check(&root, report);
                 roots.push(root);
             }
-            Err(problem) => unreadable.push(problem),
+            Err(diagnostic) => read_errors.push(diagnostic),
         }
     }
-    if !unreadable.is_empty() {
-        return Err(ComposeErrors(unreadable));
+    if !read_errors.is_empty() {
+        return Err(ComposeErrors(read_errors));
     }
     if !complete {
         // Whatever uses the missing values would be reported too, though nothing else is wrong with it.
@@ -150,29 +151,29 @@ fn read(
     }
     let mut merged: Option<Node> = None;
     for mut root in roots {
-        shape::reshape(&mut root, &mut Shaper { report, variables: !interpolate });
+        normalize::normalize(&mut root, &mut Normalizer { report, keep_variables: !interpolate });
         match &mut merged {
             Some(base) => merge::merge(base, root),
             None => merged = Some(root),
         }
     }
-    let mut root = merged.ok_or_else(|| nowhere("no compose file is given: use -c".into()))?;
-    merge::settle(&mut root);
+    let mut root = merged.ok_or_else(|| global_error("no compose file is given: use -c".into()))?;
+    merge::remove_resets(&mut root);
     Ok(root)
 }
 
-fn read_one(source: &Source) -> Result<Node, Problem> {
+fn parse_source(source: &Source) -> Result<Node, Diagnostic> {
     let (file, text) = files::read_source(source)?;
     let root = yaml::parse(&file, &text)?;
     match root.value {
         Value::Map(_) => Ok(root),
         Value::Null => Ok(Node { value: Value::Map(Vec::new()), ..root }),
-        _ => Err(view::problem_at(&root, "", format!("want a map, not {}", root.kind()))),
+        _ => Err(view::error_at(&root, "", format!("want a map, not {}", root.kind()))),
     }
 }
 
-fn nowhere(message: String) -> Problem {
-    Problem { at: None, path: String::new(), message }
+fn global_error(message: String) -> Diagnostic {
+    Diagnostic { position: None, path: String::new(), message }
 }
 
 #[cfg(test)]

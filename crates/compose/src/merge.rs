@@ -2,11 +2,11 @@
 //!
 //! Scalars override, maps merge, lists append; some keys replace, some lists are matched by a key.
 
-use crate::node::{Entry, Merging, Node, Value};
-use crate::view::joined;
+use crate::node::{Entry, MergeMode, Node, Value};
+use crate::view::join_path;
 
 /// Keys whose value is replaced as a whole by a later file.
-const REPLACED: [&str; 5] = [
+const REPLACED_KEYS: [&str; 5] = [
     "services.*.command",
     "services.*.entrypoint",
     "services.*.healthcheck.test",
@@ -15,87 +15,89 @@ const REPLACED: [&str; 5] = [
 ];
 
 /// Maps in which a key without a value has an effect.
-const NULLS_COUNT: [&str; 1] = ["services.*.environment"];
+const NULLABLE_MAPS: [&str; 1] = ["services.*.environment"];
 
 /// Merges `over` into `base`; values of `over` win.
-pub fn merge(base: &mut Node, over: Node) {
-    merge_at(base, over, "");
+pub fn merge(base: &mut Node, overlay: Node) {
+    merge_at(base, overlay, "");
 }
 
 /// Removes values with the tag `!reset` that no earlier file had.
-pub fn settle(node: &mut Node) {
+pub fn remove_resets(node: &mut Node) {
     match &mut node.value {
         Value::Map(entries) => {
-            entries.retain(|entry| entry.node.merging != Merging::Reset);
-            entries.iter_mut().for_each(|entry| settle(&mut entry.node));
+            entries.retain(|entry| entry.node.merge_mode != MergeMode::Reset);
+            entries.iter_mut().for_each(|entry| remove_resets(&mut entry.node));
         }
         Value::List(items) => {
-            items.retain(|item| item.merging != Merging::Reset);
-            items.iter_mut().for_each(settle);
+            items.retain(|item| item.merge_mode != MergeMode::Reset);
+            items.iter_mut().for_each(remove_resets);
         }
         Value::Null | Value::Scalar(_) => {}
     }
 }
 
-fn merge_at(base: &mut Node, over: Node, pattern: &str) {
-    let replaces = over.merging == Merging::Override
-        || REPLACED.contains(&pattern)
-        || (pattern == "services.*.logging" && other_driver(base, &over));
-    match (&mut base.value, over.value) {
-        (Value::Map(entries), Value::Map(more)) if !replaces => {
-            more.into_iter().for_each(|entry| merge_entry(entries, entry, pattern));
+fn merge_at(base: &mut Node, overlay: Node, pattern: &str) {
+    let replaces = overlay.merge_mode == MergeMode::Override
+        || REPLACED_KEYS.contains(&pattern)
+        || (pattern == "services.*.logging" && changes_driver(base, &overlay));
+    match (&mut base.value, overlay.value) {
+        (Value::Map(entries), Value::Map(incoming)) if !replaces => {
+            incoming.into_iter().for_each(|entry| merge_entry(entries, entry, pattern));
         }
-        (Value::List(items), Value::List(more)) if !replaces => append(items, more, pattern),
+        (Value::List(items), Value::List(incoming)) if !replaces => {
+            merge_list(items, incoming, pattern)
+        }
         // A key without a value changes nothing.
         (Value::Map(_) | Value::List(_), Value::Null) if !replaces => {}
-        (value, more) => {
-            *value = more;
-            base.at = over.at;
+        (value, incoming) => {
+            *value = incoming;
+            base.position = overlay.position;
         }
     }
 }
 
 fn merge_entry(entries: &mut Vec<Entry>, entry: Entry, parent: &str) {
-    if entry.node.merging == Merging::Reset {
-        entries.retain(|own| own.key != entry.key);
+    if entry.node.merge_mode == MergeMode::Reset {
+        entries.retain(|existing| existing.key != entry.key);
         return;
     }
-    let pattern = pattern_of(parent, &entry.key);
-    let says_nothing = entry.node.is_null() && !NULLS_COUNT.contains(&parent);
-    match entries.iter_mut().find(|own| own.key == entry.key) {
-        Some(_) if says_nothing => {}
-        Some(own) => merge_at(&mut own.node, entry.node, &pattern),
+    let pattern = child_pattern(parent, &entry.key);
+    let is_noop = entry.node.is_null() && !NULLABLE_MAPS.contains(&parent);
+    match entries.iter_mut().find(|existing| existing.key == entry.key) {
+        Some(_) if is_noop => {}
+        Some(existing) => merge_at(&mut existing.node, entry.node, &pattern),
         None => entries.push(entry),
     }
 }
 
 /// The path with `*` in place of names that the user chose.
-fn pattern_of(parent: &str, key: &str) -> String {
-    let any = joined(parent, "*");
-    if crate::table::find(&any).is_some() { any } else { joined(parent, key) }
+fn child_pattern(parent: &str, key: &str) -> String {
+    let wildcard = join_path(parent, "*");
+    if crate::schema::find(&wildcard).is_some() { wildcard } else { join_path(parent, key) }
 }
 
-fn append(items: &mut Vec<Node>, more: Vec<Node>, pattern: &str) {
-    for node in more {
-        let identity = identity(&node, pattern);
+fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
+    for node in incoming {
+        let key = merge_key(&node, pattern);
         match items
             .iter_mut()
-            .find(|own| identity.is_some() && self::identity(own, pattern) == identity)
+            .find(|existing| key.is_some() && self::merge_key(existing, pattern) == key)
         {
-            Some(own) => *own = node,
+            Some(existing) => *existing = node,
             None => items.push(node),
         }
     }
 }
 
 /// The key by which two items of a list are the same one.
-fn identity(node: &Node, pattern: &str) -> Option<String> {
+fn merge_key(node: &Node, pattern: &str) -> Option<String> {
     let text = |key: &str| node.get(key).and_then(Node::scalar).unwrap_or_default();
     let protocol = match text("protocol") {
         "" => "tcp",
         protocol => protocol,
     };
-    let identity = match pattern {
+    let item_key = match pattern {
         "services.*.ports" => match text("published") {
             "" | "0" => format!("{protocol}->{}", text("target")),
             published => format!("{protocol}:{published}"),
@@ -104,10 +106,10 @@ fn identity(node: &Node, pattern: &str) -> Option<String> {
         "services.*.secrets" | "services.*.configs" => text("source").to_owned(),
         _ => return None,
     };
-    matches!(node.value, Value::Map(_)).then_some(identity)
+    matches!(node.value, Value::Map(_)).then_some(item_key)
 }
 
-fn other_driver(base: &Node, over: &Node) -> bool {
+fn changes_driver(base: &Node, overlay: &Node) -> bool {
     let driver = |node: &Node| node.get("driver").and_then(Node::scalar).map(str::to_owned);
-    matches!((driver(base), driver(over)), (Some(a), Some(b)) if a != b)
+    matches!((driver(base), driver(overlay)), (Some(a), Some(b)) if a != b)
 }

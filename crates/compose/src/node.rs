@@ -1,10 +1,10 @@
 //! A YAML document as a tree. Every key and value knows its position in a file.
 
-use crate::problem::Position;
+use crate::diagnostic::Position;
 
 /// How a value is merged with that of an earlier file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Merging {
+pub enum MergeMode {
     /// By the rules of its key.
     #[default]
     Merge,
@@ -18,8 +18,8 @@ pub enum Merging {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     pub value: Value,
-    pub at: Position,
-    pub merging: Merging,
+    pub position: Position,
+    pub merge_mode: MergeMode,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -42,29 +42,29 @@ pub struct Scalar {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     pub key: String,
-    pub at: Position,
+    pub position: Position,
     pub node: Node,
 }
 
 impl Entry {
     pub fn new(key: impl Into<String>, node: Node) -> Self {
-        Self { key: key.into(), at: node.at.clone(), node }
+        Self { key: key.into(), position: node.position.clone(), node }
     }
 }
 
 impl Node {
-    pub fn new(value: Value, at: &Position) -> Self {
-        Self { value, at: at.clone(), merging: Merging::default() }
+    pub fn new(value: Value, position: &Position) -> Self {
+        Self { value, position: position.clone(), merge_mode: MergeMode::default() }
     }
 
     /// A quoted scalar.
-    pub fn text(text: impl Into<String>, at: &Position) -> Self {
-        Self::new(Value::Scalar(Scalar { text: text.into(), quoted: true }), at)
+    pub fn text(text: impl Into<String>, position: &Position) -> Self {
+        Self::new(Value::Scalar(Scalar { text: text.into(), quoted: true }), position)
     }
 
     /// A plain scalar: a number or boolean.
-    pub fn plain(text: impl ToString, at: &Position) -> Self {
-        Self::new(Value::Scalar(Scalar { text: text.to_string(), quoted: false }), at)
+    pub fn plain(text: impl ToString, position: &Position) -> Self {
+        Self::new(Value::Scalar(Scalar { text: text.to_string(), quoted: false }), position)
     }
 
     pub fn is_null(&self) -> bool {

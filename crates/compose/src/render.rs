@@ -3,53 +3,55 @@
 
 use serde_json::Value as Json;
 
+use crate::diagnostic::Position;
 use crate::node::{Entry, Node, Scalar, Value};
-use crate::problem::Position;
 
 /// Indentation of a service's keys.
-const SERVICE: usize = 4;
+const SERVICE_INDENT: usize = 4;
 /// Longest key that needs no mark before it (YAML 1.2 §7.4.2).
-const SHORT_KEY: usize = 1024;
+const MAX_IMPLICIT_KEY_LENGTH: usize = 1024;
 
 /// The document's text.
 pub fn render(root: &Node) -> String {
     let mut out = String::new();
     match is_leaf(root) {
-        true => leaf(root, &mut out),
-        false => block(root, 0, Order::Sorted, &mut out),
+        true => write_leaf(root, &mut out),
+        false => write_block(root, 0, KeyOrder::Sorted, &mut out),
     }
     out
 }
 
 /// The tree of a JSON value, which is in no file.
-pub fn tree(json: &Json) -> Node {
-    let at = Position { file: "".into(), line: 0, column: 0 };
+pub fn from_json(json: &Json) -> Node {
+    let position = Position { file: "".into(), line: 0, column: 0 };
     match json {
-        Json::Null => Node::new(Value::Null, &at),
-        Json::Bool(is) => Node::plain(is, &at),
-        Json::Number(number) => Node::plain(number, &at),
-        Json::String(text) => Node::text(text, &at),
-        Json::Array(items) => Node::new(Value::List(items.iter().map(tree).collect()), &at),
+        Json::Null => Node::new(Value::Null, &position),
+        Json::Bool(flag) => Node::plain(flag, &position),
+        Json::Number(number) => Node::plain(number, &position),
+        Json::String(text) => Node::text(text, &position),
+        Json::Array(items) => {
+            Node::new(Value::List(items.iter().map(from_json).collect()), &position)
+        }
         Json::Object(fields) => {
-            let entries = fields.iter().map(|(key, value)| Entry::new(key, tree(value)));
-            Node::new(Value::Map(entries.collect()), &at)
+            let entries = fields.iter().map(|(key, value)| Entry::new(key, from_json(value)));
+            Node::new(Value::Map(entries.collect()), &position)
         }
     }
 }
 
 /// How a map's keys are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Order {
+enum KeyOrder {
     Sorted,
     /// As in the file, because the order has an effect.
-    Kept,
+    Original,
 }
 
-fn block(node: &Node, indent: usize, order: Order, out: &mut String) {
+fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
     match &node.value {
         Value::Map(entries) => {
             let mut entries: Vec<_> = entries.iter().collect();
-            if order == Order::Sorted {
+            if order == KeyOrder::Sorted {
                 entries.sort_by(|a, b| a.key.cmp(&b.key));
             }
             for (index, entry) in entries.into_iter().enumerate() {
@@ -58,16 +60,16 @@ fn block(node: &Node, indent: usize, order: Order, out: &mut String) {
                     out.extend(std::iter::repeat_n(' ', indent));
                 }
                 let key = scalar(&Scalar { text: entry.key.clone(), quoted: true });
-                if key.len() > SHORT_KEY {
+                if key.len() > MAX_IMPLICIT_KEY_LENGTH {
                     out.push_str(&format!("? {key}\n{}", " ".repeat(indent)));
                 } else {
                     out.push_str(&key);
                 }
                 out.push(':');
                 // The order of a service's networks has an effect: names are looked up in one after the other.
-                let is_attachments = indent == SERVICE && entry.key == "networks";
-                let order = if is_attachments { Order::Kept } else { Order::Sorted };
-                value(&entry.node, indent + 2, order, out);
+                let is_attachments = indent == SERVICE_INDENT && entry.key == "networks";
+                let order = if is_attachments { KeyOrder::Original } else { KeyOrder::Sorted };
+                write_value(&entry.node, indent + 2, order, out);
             }
         }
         Value::List(items) => {
@@ -77,26 +79,26 @@ fn block(node: &Node, indent: usize, order: Order, out: &mut String) {
                 }
                 out.push_str("- ");
                 if is_leaf(item) {
-                    leaf(item, out)
+                    write_leaf(item, out)
                 } else {
-                    block(item, indent + 2, Order::Sorted, out)
+                    write_block(item, indent + 2, KeyOrder::Sorted, out)
                 }
             }
         }
-        Value::Null | Value::Scalar(_) => leaf(node, out),
+        Value::Null | Value::Scalar(_) => write_leaf(node, out),
     }
 }
 
 /// Writes the value after `key:`.
-fn value(node: &Node, indent: usize, order: Order, out: &mut String) {
+fn write_value(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
     if node.is_null() {
         out.push('\n');
     } else if is_leaf(node) {
         out.push(' ');
-        leaf(node, out);
+        write_leaf(node, out);
     } else {
         out.push('\n');
-        block(node, indent, order, out);
+        write_block(node, indent, order, out);
     }
 }
 
@@ -108,7 +110,7 @@ fn is_leaf(node: &Node) -> bool {
     }
 }
 
-fn leaf(node: &Node, out: &mut String) {
+fn write_leaf(node: &Node, out: &mut String) {
     match &node.value {
         Value::Null => out.push_str("null"),
         Value::Scalar(text) => out.push_str(&scalar(text)),
@@ -123,7 +125,10 @@ fn scalar(scalar: &Scalar) -> String {
     if !scalar.quoted && text.parse::<f64>().is_ok() {
         return text.clone();
     }
-    if is_safe(text) && !is_word_of_old(text) && !(scalar.quoted && looks_typed(text)) {
+    if is_plain_safe(text)
+        && !is_yaml11_boolean(text)
+        && !(scalar.quoted && resembles_non_string(text))
+    {
         return text.clone();
     }
     // JSON strings are valid double-quoted strings of YAML, except for characters that YAML would fold.
@@ -138,27 +143,27 @@ fn scalar(scalar: &Scalar) -> String {
 }
 
 /// Whether plain text reads back as itself.
-fn is_safe(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:@+ =,{}$%*()".contains(c);
-    let first = |c: char| c.is_ascii_alphanumeric() || "_./$".contains(c);
+fn is_plain_safe(text: &str) -> bool {
+    let is_plain_char = |c: char| c.is_ascii_alphanumeric() || "_-./:@+ =,{}$%*()".contains(c);
+    let is_valid_start = |c: char| c.is_ascii_alphanumeric() || "_./$".contains(c);
     !text.is_empty()
-        && text.starts_with(first)
-        && text.chars().all(plain)
+        && text.starts_with(is_valid_start)
+        && text.chars().all(is_plain_char)
         && !text.ends_with([':', ' '])
         && !text.contains(": ")
         && text != "..."
 }
 
 /// Whether programs that read YAML 1.1 take plain text for a boolean: written without quotes, it would be `true` to them.
-fn is_word_of_old(text: &str) -> bool {
-    let word = text.to_ascii_lowercase();
-    ["yes", "no", "on", "off", "y", "n"].contains(&word.as_str())
+fn is_yaml11_boolean(text: &str) -> bool {
+    let lowercase = text.to_ascii_lowercase();
+    ["yes", "no", "on", "off", "y", "n"].contains(&lowercase.as_str())
 }
 
 /// Whether plain text would be read as something other than text.
-fn looks_typed(text: &str) -> bool {
-    let word = ["null", "true", "false"].contains(&text.to_ascii_lowercase().as_str());
-    word || text.starts_with(|c: char| c.is_ascii_digit() || c == '.')
+fn resembles_non_string(text: &str) -> bool {
+    let is_keyword = ["null", "true", "false"].contains(&text.to_ascii_lowercase().as_str());
+    is_keyword || text.starts_with(|c: char| c.is_ascii_digit() || c == '.')
 }
 
 #[cfg(test)]
@@ -170,12 +175,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_sorted_and_text_is_quoted_where_it_must_be() {
+    fn sorts_keys_and_quotes_ambiguous_strings() {
         let root = parse(
             "b: [x, {d: 1, c: '2'}, [y, z]]\na: 'yes'\nc:\nd: {}\ne: \"a: b\"\nf: |\n  two\n  \
              lines\n",
         );
-        let want = "\
+        let expected = "\
 a: \"yes\"
 b:
   - x
@@ -188,14 +193,14 @@ d: {}
 e: \"a: b\"
 f: \"two\\nlines\\n\"
 ";
-        assert_eq!(render(&root), want);
-        assert_eq!(render(&parse(want)), want);
+        assert_eq!(render(&root), expected);
+        assert_eq!(render(&parse(expected)), expected);
     }
 
     #[test]
-    fn json_is_written_as_the_same_yaml() {
+    fn renders_json_as_equivalent_yaml() {
         let json = serde_json::json!({"a": [-1, 0.5, true, null, "-1", "true", [], {}], "b": null});
-        let want = "\
+        let expected = "\
 a:
   - -1
   - 0.5
@@ -207,12 +212,12 @@ a:
   - {}
 b:
 ";
-        assert_eq!(render(&tree(&json)), want);
-        assert_eq!(render(&tree(&serde_json::json!([]))), "[]\n");
+        assert_eq!(render(&from_json(&json)), expected);
+        assert_eq!(render(&from_json(&serde_json::json!([]))), "[]\n");
     }
 
     #[test]
-    fn strange_text_reads_back_as_itself() {
+    fn special_characters_round_trip() {
         for text in [
             "- x",
             "#",
@@ -228,13 +233,13 @@ b:
             "'",
             "\"\\",
         ] {
-            let at = parse("a").at;
+            let position = parse("a").position;
             let node = Node::new(
-                Value::Map(vec![crate::node::Entry::new("k", Node::text(text, &at))]),
-                &at,
+                Value::Map(vec![crate::node::Entry::new("k", Node::text(text, &position))]),
+                &position,
             );
-            let back = parse(&render(&node));
-            assert_eq!(back.get("k").and_then(Node::scalar), Some(text), "{}", render(&node));
+            let parsed = parse(&render(&node));
+            assert_eq!(parsed.get("k").and_then(Node::scalar), Some(text), "{}", render(&node));
         }
     }
 }

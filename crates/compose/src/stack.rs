@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use swarm_api::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
 
-use crate::problem::{Position, Problem};
+use crate::diagnostic::{Diagnostic, Position};
 
 /// Label on everything that belongs to a stack; its value is the stack's name.
 pub use swarm_api::stack::NAMESPACE_LABEL;
@@ -38,15 +38,15 @@ pub struct Stack {
     /// The services, each after those that it depends on, otherwise by key.
     pub services: Vec<StackService>,
     /// Position of each object, by its path in the file: `services.web`.
-    pub places: BTreeMap<String, Position>,
+    pub positions: BTreeMap<String, Position>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
 }
 
 impl Stack {
     /// A problem of the object at `path`, such as `services.web`, with its position if that is known.
-    pub fn problem(&self, path: String, message: String) -> Problem {
-        Problem { at: self.places.get(&path).cloned(), path, message }
+    pub fn diagnostic(&self, path: String, message: String) -> Diagnostic {
+        Diagnostic { position: self.positions.get(&path).cloned(), path, message }
     }
 }
 

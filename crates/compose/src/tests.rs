@@ -16,15 +16,15 @@ use swarm_api::{ContainerSpec, ServiceSpec};
 use super::*;
 
 /// A folder of files that goes away with the test.
-pub struct Folder(tempfile::TempDir);
+pub struct TestDir(tempfile::TempDir);
 
-impl Folder {
+impl TestDir {
     pub fn new(files: &[(&str, &str)]) -> Self {
-        let folder = Self(tempfile::tempdir().unwrap());
+        let dir = Self(tempfile::tempdir().unwrap());
         for (name, text) in files {
-            fs::write(folder.path(name), text).unwrap();
+            fs::write(dir.path(name), text).unwrap();
         }
-        folder
+        dir
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -50,7 +50,7 @@ pub fn load_text(text: &str) -> Result<Stack, ComposeErrors> {
 
 /// The only service of a file whose service `web` has the image `i` and these lines.
 pub fn service(lines: &str) -> ServiceSpec {
-    spec_of(load_text(&with_lines(lines)).unwrap_or_else(|errors| panic!("{lines}\n{errors}")))
+    first_spec(load_text(&with_lines(lines)).unwrap_or_else(|errors| panic!("{lines}\n{errors}")))
 }
 
 pub fn container(lines: &str) -> ContainerSpec {
@@ -62,17 +62,17 @@ pub fn errors(lines: &str) -> String {
     load_text(&with_lines(lines)).unwrap_err().to_string()
 }
 
-fn spec_of(stack: Stack) -> ServiceSpec {
+fn first_spec(stack: Stack) -> ServiceSpec {
     stack.services.into_iter().next().unwrap().spec
 }
 
 /// The lines begin at line 4, column 5.
 fn with_lines(lines: &str) -> String {
     let indented: String = lines.lines().map(|line| format!("    {line}\n")).collect();
-    format!("services:\n  web:\n    image: i\n{indented}{TOP}")
+    format!("services:\n  web:\n    image: i\n{indented}{TOP_LEVEL_SECTIONS}")
 }
 
-const TOP: &str = "\
+const TOP_LEVEL_SECTIONS: &str = "\
 networks:
   front: {}
   outside: {external: true, name: real}

@@ -2,59 +2,65 @@
 
 use std::collections::BTreeMap;
 
+use crate::diagnostic::{Position, Report};
 use crate::interpolate::{Interpolated, interpolate};
 use crate::node::{Node, Value};
-use crate::problem::{Position, Report};
-use crate::view::{joined, problem_at};
+use crate::view::{error_at, join_path};
 
 /// Most bytes of all values that have variables. Each one may be long and come often.
-const MAX_FILLED: usize = 32 << 20;
+const MAX_TOTAL_SIZE: usize = 32 << 20;
 
 /// Fills in every value below `node`. Returns whether that was possible: what was not is reported, and left empty.
 #[must_use]
-pub fn fill_in(
+pub fn interpolate_tree(
     node: &mut Node,
     path: &str,
     env: &BTreeMap<String, String>,
     report: &mut Report,
 ) -> bool {
-    Filler { env, report, left: Some(MAX_FILLED) }.fill(node, path)
+    TreeInterpolator { env, report, remaining: Some(MAX_TOTAL_SIZE) }.visit(node, path)
 }
 
-struct Filler<'a> {
+struct TreeInterpolator<'a> {
     env: &'a BTreeMap<String, String>,
     report: &'a mut Report,
     /// How many bytes there may be yet. None if there were more: then the rest is not looked at.
-    left: Option<usize>,
+    remaining: Option<usize>,
 }
 
-impl Filler<'_> {
-    fn fill(&mut self, node: &mut Node, path: &str) -> bool {
+impl TreeInterpolator<'_> {
+    fn visit(&mut self, node: &mut Node, path: &str) -> bool {
         let mut complete = true;
         match &mut node.value {
             Value::Null => {}
             Value::Map(entries) => {
-                for entry in entries.iter_mut().filter(|entry| !is_own(path, &entry.key)) {
-                    complete &= self.fill(&mut entry.node, &joined(path, &entry.key));
+                for entry in
+                    entries.iter_mut().filter(|entry| !is_top_level_extension(path, &entry.key))
+                {
+                    complete &= self.visit(&mut entry.node, &join_path(path, &entry.key));
                 }
             }
             Value::List(items) => {
                 for item in items {
-                    complete &= self.fill(item, path);
+                    complete &= self.visit(item, path);
                 }
             }
             Value::Scalar(scalar) if scalar.text.contains('$') => {
-                let Some(left) = self.left else { return false };
-                let filled = interpolate(&scalar.text, self.env);
-                self.left = filled.as_ref().map_or(Some(left), |f| left.checked_sub(f.text.len()));
-                let filled = filled.map_err(|error| error.to_string());
-                match filled.and_then(|filled| self.left.map(|_| filled).ok_or_else(too_long)) {
-                    Ok(filled) => {
-                        remark(&filled, &node.at, path, self.report);
-                        scalar.text = filled.text;
+                let Some(remaining) = self.remaining else { return false };
+                let result = interpolate(&scalar.text, self.env);
+                self.remaining = result
+                    .as_ref()
+                    .map_or(Some(remaining), |f| remaining.checked_sub(f.text.len()));
+                let result = result.map_err(|error| error.to_string());
+                match result.and_then(|result| {
+                    self.remaining.map(|_| result).ok_or_else(size_limit_message)
+                }) {
+                    Ok(result) => {
+                        emit_warnings(&result, &node.position, path, self.report);
+                        scalar.text = result.text;
                     }
                     Err(error) => {
-                        self.report.problems.push(problem_at(node, path, error));
+                        self.report.errors.push(error_at(node, path, error));
                         node.value = Value::Null;
                         complete = false;
                     }
@@ -66,26 +72,30 @@ impl Filler<'_> {
     }
 }
 
-fn too_long() -> String {
-    format!("with their variables, the values up to here are longer than {MAX_FILLED} bytes")
+fn size_limit_message() -> String {
+    format!("with their variables, the values up to here are longer than {MAX_TOTAL_SIZE} bytes")
 }
 
 /// Warns of texts that may have been meant otherwise.
-fn remark(filled: &Interpolated, at: &Position, path: &str, report: &mut Report) {
-    for name in &filled.missing {
-        report.warn(at, path, format!("the variable {name} is not set: it is left empty"));
-        report.missing.entry(at.clone()).or_default().push(name.clone());
+fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report: &mut Report) {
+    for name in &result.missing {
+        report.warn(position, path, format!("the variable {name} is not set: it is left empty"));
+        report.unset_variables.entry(position.clone()).or_default().push(name.clone());
     }
-    for tail in &filled.tails {
-        let braced = tail.trim_start_matches('$');
-        report.warn(at, path, format!("\"{tail}\" is read as \"${{{braced}}}\": use braces"));
+    for placeholder in &result.unbraced_defaults {
+        let braced = placeholder.trim_start_matches('$');
+        report.warn(
+            position,
+            path,
+            format!("\"{placeholder}\" is read as \"${{{braced}}}\": use braces"),
+        );
     }
-    for kept in &filled.kept {
-        let remedy = match kept.as_str() {
+    for literal in &result.unexpanded {
+        let hint = match literal.as_str() {
             "$$" => "write $ for one dollar sign".to_owned(),
             name => format!("write ${{{}}} for its value", name.trim_start_matches('$')),
         };
-        report.warn(at, path, format!("\"{kept}\" in a default stays as it is: {remedy}"));
+        report.warn(position, path, format!("\"{literal}\" in a default stays as it is: {hint}"));
     }
 }
 
@@ -94,8 +104,10 @@ pub fn escape(node: &mut Node, path: &str) {
     match &mut node.value {
         Value::Null => {}
         Value::Map(entries) => {
-            for entry in entries.iter_mut().filter(|entry| !is_own(path, &entry.key)) {
-                escape(&mut entry.node, &joined(path, &entry.key));
+            for entry in
+                entries.iter_mut().filter(|entry| !is_top_level_extension(path, &entry.key))
+            {
+                escape(&mut entry.node, &join_path(path, &entry.key));
             }
         }
         Value::List(items) => items.iter_mut().for_each(|item| escape(item, path)),
@@ -104,6 +116,6 @@ pub fn escape(node: &mut Node, path: &str) {
 }
 
 /// Whether it is an `x-` key at the top, which nothing reads.
-fn is_own(path: &str, key: &str) -> bool {
+fn is_top_level_extension(path: &str, key: &str) -> bool {
     path.is_empty() && key.starts_with("x-")
 }

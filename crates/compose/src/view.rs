@@ -8,8 +8,8 @@ use std::str::FromStr;
 use num_traits::PrimInt;
 use swarm_api::{duration, size, time};
 
+use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, Node, Value};
-use crate::problem::{Problem, Report};
 
 /// A value, known by its path.
 #[derive(Debug, Clone)]
@@ -29,49 +29,49 @@ impl<'a> View<'a> {
     }
 
     pub fn child(&self, key: &str, node: &'a Node) -> Self {
-        Self { node, path: joined(&self.path, key) }
+        Self { node, path: join_path(&self.path, key) }
     }
 
-    pub fn problem(&self, message: impl Display) -> Problem {
-        problem_at(self.node, &self.path, message)
+    pub fn error(&self, message: impl Display) -> Diagnostic {
+        error_at(self.node, &self.path, message)
     }
 
     /// The entries of a map; none if the value is empty.
-    pub fn entries(&self) -> Result<Vec<(&'a Entry, Self)>, Problem> {
+    pub fn entries(&self) -> Result<Vec<(&'a Entry, Self)>, Diagnostic> {
         match &self.node.value {
             Value::Null => Ok(Vec::new()),
             Value::Map(entries) => {
                 Ok(entries.iter().map(|e| (e, self.child(&e.key, &e.node))).collect())
             }
-            _ => Err(self.wants("a map")),
+            _ => Err(self.type_error("a map")),
         }
     }
 
     /// The items of a list; none if the value is empty.
-    pub fn items(&self) -> Result<Vec<Self>, Problem> {
+    pub fn items(&self) -> Result<Vec<Self>, Diagnostic> {
         match &self.node.value {
             Value::Null => Ok(Vec::new()),
             Value::List(items) => {
                 Ok(items.iter().map(|node| Self::new(node, self.path.clone())).collect())
             }
-            _ => Err(self.wants("a list")),
+            _ => Err(self.type_error("a list")),
         }
     }
 
-    pub fn str(&self) -> Result<&'a str, Problem> {
-        self.node.scalar().ok_or_else(|| self.wants("a string"))
+    pub fn str(&self) -> Result<&'a str, Diagnostic> {
+        self.node.scalar().ok_or_else(|| self.type_error("a string"))
     }
 
-    pub fn text(&self) -> Result<String, Problem> {
+    pub fn text(&self) -> Result<String, Diagnostic> {
         self.str().map(str::to_owned)
     }
 
-    pub fn texts(&self) -> Result<Vec<String>, Problem> {
+    pub fn strings(&self) -> Result<Vec<String>, Diagnostic> {
         self.items()?.iter().map(Self::text).collect()
     }
 
     /// A map of strings; a key without a value has an empty one.
-    pub fn pairs(&self) -> Result<BTreeMap<String, String>, Problem> {
+    pub fn pairs(&self) -> Result<BTreeMap<String, String>, Diagnostic> {
         self.entries()?
             .into_iter()
             .map(|(entry, view)| {
@@ -84,67 +84,67 @@ impl<'a> View<'a> {
             .collect()
     }
 
-    pub fn boolean(&self) -> Result<bool, Problem> {
+    pub fn boolean(&self) -> Result<bool, Diagnostic> {
         match self.str()?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "y" | "on" => Ok(true),
             "false" | "no" | "n" | "off" => Ok(false),
-            other => Err(self.problem(format!("must be true or false, not \"{other}\""))),
+            other => Err(self.error(format!("must be true or false, not \"{other}\""))),
         }
     }
 
     /// Accepts only one boolean value, the one that holds anyway.
-    pub fn boolean_that_is(&self, only: bool) -> Result<(), Problem> {
-        if self.boolean()? == only {
+    pub fn require_boolean(&self, expected: bool) -> Result<(), Diagnostic> {
+        if self.boolean()? == expected {
             Ok(())
         } else {
-            Err(self.problem(format!("can only be {only}: remove the key")))
+            Err(self.error(format!("can only be {expected}: remove the key")))
         }
     }
 
     /// Any whole number that the type holds.
-    pub fn number<T: PrimInt + FromStr + Display>(&self) -> Result<T, Problem> {
+    pub fn number<T: PrimInt + FromStr + Display>(&self) -> Result<T, Diagnostic> {
         self.number_in(T::min_value()..=T::max_value())
     }
 
     pub fn number_in<T: PrimInt + FromStr + Display>(
         &self,
         allowed: RangeInclusive<T>,
-    ) -> Result<T, Problem> {
+    ) -> Result<T, Diagnostic> {
         let text = self.str()?;
         let number = text.parse::<T>().ok().filter(|number| allowed.contains(number));
         number.ok_or_else(|| {
-            let (least, most) = (allowed.start(), allowed.end());
-            self.problem(format!("must be a whole number from {least} to {most}, not \"{text}\""))
+            let (min, max) = (allowed.start(), allowed.end());
+            self.error(format!("must be a whole number from {min} to {max}, not \"{text}\""))
         })
     }
 
     /// A value that is read by one of the parsers in `swarm_api`.
-    pub fn parsed<T, E: Display>(
+    pub fn parse_with<T, E: Display>(
         &self,
         parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<T, Problem> {
-        parse(self.str()?).map_err(|error| self.problem(error))
+    ) -> Result<T, Diagnostic> {
+        parse(self.str()?).map_err(|error| self.error(error))
     }
 
-    pub fn duration(&self) -> Result<prost_types::Duration, Problem> {
-        self.parsed(duration::parse).map(time::to_proto)
+    pub fn duration(&self) -> Result<prost_types::Duration, Diagnostic> {
+        self.parse_with(duration::parse).map(time::to_proto)
     }
 
     /// An amount of bytes, such as `64m`.
-    pub fn size(&self) -> Result<i64, Problem> {
-        self.parsed(size::parse_ram)
+    pub fn size(&self) -> Result<i64, Diagnostic> {
+        self.parse_with(size::parse_ram)
     }
 
     /// One of `choices`, each with its meaning.
-    pub fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, Problem> {
+    pub fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, Diagnostic> {
         let text = self.str()?;
         let names = || choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-        let found = choices.iter().find(|(name, _)| *name == text).map(|(_, value)| *value);
-        found.ok_or_else(|| self.problem(format!("must be one of {}, not \"{text}\"", names())))
+        let selected = choices.iter().find(|(name, _)| *name == text).map(|(_, value)| *value);
+        selected.ok_or_else(|| self.error(format!("must be one of {}, not \"{text}\"", names())))
     }
 
-    pub fn wants(&self, kind: &str) -> Problem {
-        self.problem(format!("must be {kind}, not {}", self.node.kind()))
+    pub fn type_error(&self, kind: &str) -> Diagnostic {
+        self.error(format!("must be {kind}, not {}", self.node.kind()))
     }
 }
 
@@ -154,9 +154,9 @@ impl Report {
         &mut self,
         view: &View<'a>,
         key: &str,
-        read: impl FnOnce(&View<'a>) -> Result<T, Problem>,
+        parse: impl FnOnce(&View<'a>) -> Result<T, Diagnostic>,
     ) -> Option<T> {
-        view.get(key).and_then(|view| self.keep(read(&view)))
+        view.get(key).and_then(|view| self.record(parse(&view)))
     }
 
     /// The items at `key`, if it is a list.
@@ -171,10 +171,14 @@ impl Report {
 }
 
 /// `services.web` and `image` make `services.web.image`.
-pub fn joined(path: &str, key: &str) -> String {
+pub fn join_path(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
-pub fn problem_at(node: &Node, path: &str, message: impl Display) -> Problem {
-    Problem { at: Some(node.at.clone()), path: path.to_owned(), message: message.to_string() }
+pub fn error_at(node: &Node, path: &str, message: impl Display) -> Diagnostic {
+    Diagnostic {
+        position: Some(node.position.clone()),
+        path: path.to_owned(),
+        message: message.to_string(),
+    }
 }

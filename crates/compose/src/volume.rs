@@ -61,18 +61,18 @@ pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
         propagation: None,
         unknown: Vec::new(),
     };
-    options.split(',').filter(|option| !option.is_empty()).for_each(|o| volume.option(o));
+    options.split(',').filter(|option| !option.is_empty()).for_each(|o| volume.apply_option(o));
     Ok(volume)
 }
 
 impl ShortVolume {
-    fn option(&mut self, option: &str) {
-        match option {
+    fn apply_option(&mut self, apply_option: &str) {
+        match apply_option {
             "ro" => self.read_only = true,
             "rw" => self.read_only = false,
             "nocopy" => self.nocopy = true,
             "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
-                self.propagation = Some(option.to_owned());
+                self.propagation = Some(apply_option.to_owned());
             }
             other => self.unknown.push(other.to_owned()),
         }
@@ -84,7 +84,7 @@ fn split(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut start = 0;
     for (index, _) in text.match_indices(':') {
-        if !is_letter(&text[start..index]) {
+        if !is_drive_letter(&text[start..index]) {
             parts.push(&text[start..index]);
             start = index + 1;
         }
@@ -93,14 +93,14 @@ fn split(text: &str) -> Vec<&str> {
     parts
 }
 
-fn is_letter(text: &str) -> bool {
+fn is_drive_letter(text: &str) -> bool {
     let mut chars = text.chars();
     chars.next().is_some_and(char::is_alphabetic) && chars.next().is_none()
 }
 
 /// Whether a source is a path on the node (or on a Windows machine, which the converter refuses).
 fn is_path(source: &str) -> bool {
-    let drive = source.split_once(':').is_some_and(|(drive, _)| is_letter(drive));
+    let drive = source.split_once(':').is_some_and(|(drive, _)| is_drive_letter(drive));
     source.starts_with(['.', '/', '~']) || drive
 }
 
@@ -123,9 +123,9 @@ mod tests {
     /// `~/x:/x`, `/s:/t:slave`, `vol:/t:bogus` and `:/t` are cases of the format's conformance
     /// suite.
     #[test]
-    fn every_short_form_is_read() {
+    fn parses_all_short_forms() {
         let base = volume(Type::Volume, "vol", "/t");
-        for (text, want) in [
+        for (text, expected) in [
             ("/t", volume(Type::Volume, "", "/t")),
             ("/x", volume(Type::Volume, "", "/x")),
             ("vol:/t", base.clone()),
@@ -140,19 +140,19 @@ mod tests {
             ("vol:/t:bogus", ShortVolume { unknown: vec!["bogus".into()], ..base }),
             ("c:\\s:/t", volume(Type::Bind, "c:\\s", "/t")),
         ] {
-            assert_eq!(parse_short(text), Ok(want), "{text}");
+            assert_eq!(parse_short(text), Ok(expected), "{text}");
         }
     }
 
     #[test]
-    fn wrong_short_forms_say_what_is_wrong() {
-        for (text, want) in [
+    fn rejects_invalid_short_forms() {
+        for (text, expected) in [
             ("", "invalid empty volume spec"),
             (":/t", "invalid spec: :/t: empty section between colons"),
             ("vol:/t:", "invalid spec: vol:/t:: empty section between colons"),
             ("vol:/t:ro:x", "invalid spec: vol:/t:ro:x: too many colons"),
         ] {
-            assert_eq!(parse_short(text).unwrap_err().to_string(), want);
+            assert_eq!(parse_short(text).unwrap_err().to_string(), expected);
         }
     }
 }

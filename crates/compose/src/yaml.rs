@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use granit_parser::{Event, Parser, ScalarStyle, Span, Tag};
 
-use crate::node::{Entry, Merging, Node, Scalar, Value};
-use crate::problem::{Position, Problem};
+use crate::diagnostic::{Diagnostic, Position};
+use crate::node::{Entry, MergeMode, Node, Scalar, Value};
 
 /// Deeper nesting is a mistake or an attack: the deepest key of the specification is ten levels
 /// down.
@@ -22,31 +22,31 @@ const MAX_WEIGHT: usize = 32 << 20;
 const NODE_WEIGHT: usize = 128;
 
 /// Parses one document; an empty one is an empty map.
-pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Problem> {
+pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
     let mut builder = Builder { file: file.clone(), ..Builder::default() };
     // A byte order mark is no part of the document.
     let text = text.trim_start_matches('\u{feff}');
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
             let mark = error.marker();
-            let at = builder.at(mark.line(), mark.col());
-            let message = match indentation::misfit(text, at.line) {
+            let position = builder.position_at(mark.line(), mark.col());
+            let message = match indentation::find_invalid_indent(text, position.line) {
                 Some(column) => format!(
                     "wrong indentation: nothing that it can belong to begins in column {column}"
                 ),
                 None => format!("invalid YAML: {}", error.info()),
             };
-            problem(&at, message)
+            syntax_error(&position, message)
         })?;
-        builder.take(event, &span)?;
+        builder.handle_event(event, &span)?;
     }
-    let start = builder.at(1, 0);
+    let start = builder.position_at(1, 0);
     Ok(builder.root.unwrap_or_else(|| Node::new(Value::Map(Vec::new()), &start)))
 }
 
 /// A finished value, with the size and depth that are limited.
 #[derive(Clone)]
-struct Built {
+struct ParsedNode {
     node: Node,
     weight: usize,
     depth: usize,
@@ -55,12 +55,12 @@ struct Built {
 }
 
 /// A list or map whose end has not come yet.
-struct Open {
+struct OpenCollection {
     node: Node,
     weight: usize,
     depth: usize,
     anchor: usize,
-    key: Option<Built>,
+    key: Option<ParsedNode>,
     seen: HashSet<String>,
     merged: Vec<Node>,
 }
@@ -68,42 +68,48 @@ struct Open {
 #[derive(Default)]
 struct Builder {
     file: Arc<str>,
-    open: Vec<Open>,
-    anchors: HashMap<usize, Built>,
+    open: Vec<OpenCollection>,
+    anchors: HashMap<usize, ParsedNode>,
     root: Option<Node>,
     values: usize,
     weight: usize,
 }
 
 impl Builder {
-    fn at(&self, line: usize, column: usize) -> Position {
+    fn position_at(&self, line: usize, column: usize) -> Position {
         Position { file: self.file.clone(), line, column: column + 1 }
     }
 
-    fn take(&mut self, event: Event<'_>, span: &Span) -> Result<(), Problem> {
-        let at = self.at(span.start.line(), span.start.col());
-        let opens = matches!(event, Event::SequenceStart { .. } | Event::MappingStart { .. });
-        self.values += usize::from(opens || matches!(event, Event::Scalar { .. }));
+    fn handle_event(&mut self, event: Event<'_>, span: &Span) -> Result<(), Diagnostic> {
+        let position = self.position_at(span.start.line(), span.start.col());
+        let is_start = matches!(event, Event::SequenceStart { .. } | Event::MappingStart { .. });
+        self.values += usize::from(is_start || matches!(event, Event::Scalar { .. }));
         if self.values > MAX_VALUES {
-            return Err(problem(&at, format!("more than {MAX_VALUES} values in one file")));
+            return Err(syntax_error(
+                &position,
+                format!("more than {MAX_VALUES} values in one file"),
+            ));
         }
         match event {
             Event::Scalar { value, style, anchor_id, tag, .. } => {
-                let built = scalar(&value, style, tag.as_deref(), &at)?;
-                self.finished(built, anchor_id)
+                let parsed = parse_scalar(&value, style, tag.as_deref(), &position)?;
+                self.finish_node(parsed, anchor_id)
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
-                self.start(Value::List(Vec::new()), anchor_id, tag.as_deref(), &at)
+                self.start(Value::List(Vec::new()), anchor_id, tag.as_deref(), &position)
             }
             Event::MappingStart { anchor_id, tag, .. } => {
-                self.start(Value::Map(Vec::new()), anchor_id, tag.as_deref(), &at)
+                self.start(Value::Map(Vec::new()), anchor_id, tag.as_deref(), &position)
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end(),
             Event::Alias { anchor_id: anchor, .. } => {
                 let message = "an alias stands within its own anchor";
-                let built =
-                    self.anchors.get(&anchor).cloned().ok_or_else(|| problem(&at, message))?;
-                self.finished(built, 0)
+                let parsed = self
+                    .anchors
+                    .get(&anchor)
+                    .cloned()
+                    .ok_or_else(|| syntax_error(&position, message))?;
+                self.finish_node(parsed, 0)
             }
             // Other events have no content.
             _ => Ok(()),
@@ -115,11 +121,11 @@ impl Builder {
         value: Value,
         anchor: usize,
         tag: Option<&Tag>,
-        at: &Position,
-    ) -> Result<(), Problem> {
-        let (merging, _) = read_tag(tag, at)?;
-        let node = Node { merging, ..Node::new(value, at) };
-        self.open.push(Open {
+        position: &Position,
+    ) -> Result<(), Diagnostic> {
+        let (merge_mode, _) = parse_tag(tag, position)?;
+        let node = Node { merge_mode, ..Node::new(value, position) };
+        self.open.push(OpenCollection {
             node,
             weight: NODE_WEIGHT,
             depth: 1,
@@ -129,13 +135,13 @@ impl Builder {
             merged: Vec::new(),
         });
         if self.open.len() > MAX_DEPTH {
-            Err(problem(at, format!("nested deeper than {MAX_DEPTH} levels")))
+            Err(syntax_error(position, format!("nested deeper than {MAX_DEPTH} levels")))
         } else {
             Ok(())
         }
     }
 
-    fn end(&mut self) -> Result<(), Problem> {
+    fn end(&mut self) -> Result<(), Diagnostic> {
         // The parser pairs each end with its start.
         let Some(mut open) = self.open.pop() else { return Ok(()) };
         if let Value::Map(entries) = &mut open.node.value {
@@ -143,48 +149,48 @@ impl Builder {
                 add_missing(entries, &mut open.seen, merged);
             }
         }
-        let Open { node, weight, depth, anchor, .. } = open;
+        let OpenCollection { node, weight, depth, anchor, .. } = open;
         // Its parts were counted when they were read.
         self.weight -= weight - NODE_WEIGHT;
-        self.finished(Built { node, weight, depth, merge_key: false }, anchor)
+        self.finish_node(ParsedNode { node, weight, depth, merge_key: false }, anchor)
     }
 
     /// Puts a value where it belongs: under its anchor, into the open collection, or at the root.
-    fn finished(&mut self, built: Built, anchor: usize) -> Result<(), Problem> {
-        let at = built.node.at.clone();
+    fn finish_node(&mut self, parsed: ParsedNode, anchor: usize) -> Result<(), Diagnostic> {
+        let position = parsed.node.position.clone();
         // An anchor keeps a copy of the value.
-        self.weight += if anchor > 0 { 2 * built.weight } else { built.weight };
-        if self.weight > MAX_WEIGHT || self.open.len() + built.depth > MAX_DEPTH {
-            return Err(problem(&at, "aliases expand to too large a document"));
+        self.weight += if anchor > 0 { 2 * parsed.weight } else { parsed.weight };
+        if self.weight > MAX_WEIGHT || self.open.len() + parsed.depth > MAX_DEPTH {
+            return Err(syntax_error(&position, "aliases expand to too large a document"));
         }
         if anchor > 0 {
-            self.anchors.insert(anchor, built.clone());
+            self.anchors.insert(anchor, parsed.clone());
         }
         let Some(open) = self.open.last_mut() else {
-            return self.document(built.node);
+            return self.set_root(parsed.node);
         };
-        open.weight += built.weight;
-        open.depth = open.depth.max(built.depth + 1);
+        open.weight += parsed.weight;
+        open.depth = open.depth.max(parsed.depth + 1);
         if let Value::List(items) = &mut open.node.value {
-            items.push(built.node);
+            items.push(parsed.node);
             return Ok(());
         }
         match open.key.take() {
-            None => open.key = Some(built),
-            Some(key) if key.merge_key => open.merged.extend(merge_sources(built.node)?),
-            Some(key) => open.entry(&key.node, built.node)?,
+            None => open.key = Some(parsed),
+            Some(key) if key.merge_key => open.merged.extend(merge_sources(parsed.node)?),
+            Some(key) => open.insert_entry(&key.node, parsed.node)?,
         }
         Ok(())
     }
 
     /// Takes the file's only document. Empty ones beside it are what generated files have before their first and after their
     /// last separator.
-    fn document(&mut self, node: Node) -> Result<(), Problem> {
+    fn set_root(&mut self, node: Node) -> Result<(), Diagnostic> {
         match &self.root {
             Some(_) if node.is_null() => Ok(()),
             Some(root) if !root.is_null() => {
                 let message = "a second document: want one per file, pass each with -c";
-                Err(problem(&node.at, message))
+                Err(syntax_error(&node.position, message))
             }
             _ => {
                 self.root = Some(node);
@@ -194,76 +200,85 @@ impl Builder {
     }
 }
 
-impl Open {
-    fn entry(&mut self, key: &Node, node: Node) -> Result<(), Problem> {
+impl OpenCollection {
+    fn insert_entry(&mut self, key: &Node, node: Node) -> Result<(), Diagnostic> {
         let Some(name) = key.scalar() else {
-            return Err(problem(&key.at, format!("a key must be text, not {}", key.kind())));
+            return Err(syntax_error(
+                &key.position,
+                format!("a key must be text, not {}", key.kind()),
+            ));
         };
         if !self.seen.insert(name.to_owned()) {
-            return Err(problem(&key.at, format!("the key \"{name}\" stands here twice")));
+            return Err(syntax_error(
+                &key.position,
+                format!("the key \"{name}\" stands here twice"),
+            ));
         }
         if let Value::Map(entries) = &mut self.node.value {
-            entries.push(Entry { key: name.to_owned(), at: key.at.clone(), node });
+            entries.push(Entry { key: name.to_owned(), position: key.position.clone(), node });
         }
         Ok(())
     }
 }
 
 /// The maps of `<<: *a` or `<<: [*a, *b]`; earlier ones win.
-fn merge_sources(node: Node) -> Result<Vec<Node>, Problem> {
-    let wrong = |node: &Node| problem(&node.at, "<< wants a map or a list of maps");
+fn merge_sources(node: Node) -> Result<Vec<Node>, Diagnostic> {
+    let invalid = |node: &Node| syntax_error(&node.position, "<< wants a map or a list of maps");
     match node.value {
         Value::Map(_) => Ok(vec![node]),
         Value::List(items) => match items.iter().find(|n| !matches!(n.value, Value::Map(_))) {
-            Some(other) => Err(wrong(other)),
+            Some(other) => Err(invalid(other)),
             None => Ok(items),
         },
-        _ => Err(wrong(&node)),
+        _ => Err(invalid(&node)),
     }
 }
 
 fn add_missing(entries: &mut Vec<Entry>, seen: &mut HashSet<String>, merged: Node) {
-    if let Value::Map(more) = merged.value {
-        entries.extend(more.into_iter().filter(|entry| seen.insert(entry.key.clone())));
+    if let Value::Map(inherited) = merged.value {
+        entries.extend(inherited.into_iter().filter(|entry| seen.insert(entry.key.clone())));
     }
 }
 
-fn scalar(
+fn parse_scalar(
     text: &str,
     style: ScalarStyle,
     tag: Option<&Tag>,
-    at: &Position,
-) -> Result<Built, Problem> {
-    let (merging, is_text) = read_tag(tag, at)?;
-    let quoted = is_text || !matches!(style, ScalarStyle::Plain { .. });
+    position: &Position,
+) -> Result<ParsedNode, Diagnostic> {
+    let (merge_mode, is_string) = parse_tag(tag, position)?;
+    let quoted = is_string || !matches!(style, ScalarStyle::Plain { .. });
     let value = match text {
         "" | "~" | "null" | "Null" | "NULL" if !quoted => Value::Null,
         _ => Value::Scalar(Scalar { text: text.to_owned(), quoted }),
     };
-    Ok(Built {
+    Ok(ParsedNode {
         merge_key: !quoted && text == "<<",
         weight: NODE_WEIGHT + text.len(),
         depth: 1,
-        node: Node { merging, ..Node::new(value, at) },
+        node: Node { merge_mode, ..Node::new(value, position) },
     })
 }
 
 /// How a tagged value is merged, and whether it is text whatever it looks like.
-fn read_tag(tag: Option<&Tag>, at: &Position) -> Result<(Merging, bool), Problem> {
-    let Some(tag) = tag else { return Ok((Merging::Merge, false)) };
+fn parse_tag(tag: Option<&Tag>, position: &Position) -> Result<(MergeMode, bool), Diagnostic> {
+    let Some(tag) = tag else { return Ok((MergeMode::Merge, false)) };
     if let Some(core) = tag.core_suffix() {
-        return Ok((Merging::Merge, core == "str"));
+        return Ok((MergeMode::Merge, core == "str"));
     }
     match tag.suffix() {
-        "override" => Ok((Merging::Override, false)),
-        "reset" => Ok((Merging::Reset, false)),
-        "merge" => Ok((Merging::Merge, false)),
-        _ => Err(problem(at, format!("unknown tag {}: want !reset or !override", tag.original()))),
+        "override" => Ok((MergeMode::Override, false)),
+        "reset" => Ok((MergeMode::Reset, false)),
+        "merge" => Ok((MergeMode::Merge, false)),
+        _ => Err(syntax_error(
+            position,
+            format!("unknown tag {}: want !reset or !override", tag.original()),
+        )),
     }
 }
 
-fn problem(at: &Position, message: impl Into<String>) -> Problem {
-    Problem { at: Some(at.clone()), path: String::new(), message: message.into() }
+fn syntax_error(position: &Position, message: impl Into<String>) -> Diagnostic {
+    Diagnostic { position: Some(position.clone()), path: String::new(), message: message.into() }
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use prost_types::Timestamp;
-use swarm_docker_json::time::rough;
+use swarm_docker_types::time::human_duration;
 
 /// `5 minutes ago` as seen at `now`; empty for a time that is not set.
 pub fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
     let Some(time) = time else { return String::new() };
-    let passed = swarm_api::time::nanos_of(now).saturating_sub(swarm_api::time::to_nanos(time));
-    let passed = Duration::from_nanos(u64::try_from(passed).unwrap_or(0));
-    format!("{} ago", rough(passed))
+    let elapsed = swarm_api::time::unix_nanos(now).saturating_sub(swarm_api::time::to_nanos(time));
+    let elapsed = Duration::from_nanos(u64::try_from(elapsed).unwrap_or(0));
+    format!("{} ago", human_duration(elapsed))
 }
 
 /// A point in time given as RFC 3339, as seconds since the epoch or as a duration before `now`.
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn since_takes_an_age_or_a_time() {
+    fn parses_durations_and_timestamps() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1000);
         assert_eq!(parse_since("10m", now).unwrap().seconds, 400);
         assert_eq!(parse_since("1970-01-01T00:01:00Z", now).unwrap().seconds, 60);

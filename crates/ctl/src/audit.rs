@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use swarm_api::{Deed, ListDeedsRequest};
-use swarm_docker_json::time::rfc3339;
+use swarm_api::{AuditEvent, ListAuditEventsRequest};
+use swarm_docker_types::time::rfc3339;
 use tokio::time::sleep;
 
 use crate::age::{ago, parse_since};
@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
     ("TIMES", "Times"),
 ];
 /// The managers write down what was done about once a second.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Flags of `audit`.
 #[derive(Args, Debug)]
@@ -52,42 +52,45 @@ impl AuditFlags {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
         let (user, object) = (self.user, self.object);
-        let mut request = ListDeedsRequest { since, user, object, after: String::new() };
+        let mut request = ListAuditEventsRequest { since, user, object, after: String::new() };
         let mut table = self.table;
         if self.follow && table.is_plain() {
             table.format = Some("json".into());
         }
         let list = table.into();
         loop {
-            let answer = match client.audit().list_deeds(request.clone()).await {
-                Ok(answer) => answer.into_inner(),
+            let response = match client.audit().list_audit_events(request.clone()).await {
+                Ok(response) => response.into_inner(),
                 Err(status) => return Err(client.explain(status).await),
             };
-            let rows = answer.deeds.iter().map(|deed| row(deed, now)).collect();
+            let rows = response.events.iter().map(|event| row(event, now)).collect();
             Listing { columns: COLUMNS, rows, key: "Object" }.print(&list)?;
-            if answer.lost > 0 {
-                output::note(format_args!("{} more were too many to write down", answer.lost));
+            if response.dropped > 0 {
+                output::diagnostic(format_args!(
+                    "{} more were too many to write down",
+                    response.dropped
+                ));
             }
             if !self.follow {
                 return Ok(());
             }
-            request.after = answer.newest;
-            sleep(PAUSE).await;
+            request.after = response.cursor;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-fn row(deed: &Deed, now: SystemTime) -> Value {
-    let times = deed.times.max(1);
+fn row(event: &AuditEvent, now: SystemTime) -> Value {
+    let count = event.count.max(1);
     json!({
-        "At": rfc3339(deed.at.as_ref()),
-        "_At": ago(deed.at.as_ref(), now),
-        "User": deed.user,
-        "From": deed.from,
-        "Action": deed.action,
-        "Object": deed.object,
-        "Node": deed.node,
-        "Outcome": deed.outcome,
-        "Times": times,
+        "At": rfc3339(event.timestamp.as_ref()),
+        "_At": ago(event.timestamp.as_ref(), now),
+        "User": event.user,
+        "From": event.source_addr,
+        "Action": event.action,
+        "Object": event.object,
+        "Node": event.node,
+        "Outcome": event.outcome,
+        "Times": count,
     })
 }

@@ -9,21 +9,21 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::api_client::ApiClientCommand;
 use crate::audit::AuditFlags;
 use crate::client::Client;
-use crate::cluster::{AllClusterCommands, ClusterCommand, SetManagersFlags};
+use crate::cluster::{ClusterCommand, ClusterGroupCommand, SetManagersFlags};
 use crate::completion::CompletionFlags;
 use crate::config::ConfigCommand;
-use crate::container::{AllContainerCommands, ContainerCommand};
+use crate::container::{ContainerCommand, ContainerGroupCommand};
 use crate::context::ContextCommand;
 use crate::events::EventsFlags;
 use crate::image::{ImageCommand, ImageShortcut};
+use crate::inspect_any::InspectFlags;
 use crate::lab::LabCommand;
+use crate::man_pages::ManualFlags;
 use crate::manifest::ManifestCommand;
-use crate::manual::ManualFlags;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
-use crate::object::InspectFlags;
-use crate::own_registry::RegistryCommand;
-use crate::registry::{LoginFlags, LogoutFlags};
+use crate::registry::RegistryCommand;
+use crate::registry_auth::{LoginFlags, LogoutFlags};
 use crate::secret::SecretCommand;
 use crate::service::ServiceCommand;
 use crate::stack::StackCommand;
@@ -49,7 +49,7 @@ enum Command {
     Cluster(ClusterCommand),
     /// All commands on the cluster: those above, snapshots and recovery
     #[command(subcommand, name = "cluster", alias = "swarm")]
-    AllOfCluster(AllClusterCommands),
+    ClusterGroup(ClusterGroupCommand),
     /// The former name of 'cluster set-managers'
     #[command(hide = true)]
     Reach(SetManagersFlags),
@@ -63,7 +63,7 @@ enum Command {
     Container(ContainerCommand),
     /// All commands on containers: those above, inspect, update and prune
     #[command(subcommand, name = "container")]
-    AllOfContainers(AllContainerCommands),
+    ContainerGroup(ContainerGroupCommand),
     /// Show anything in full, by its name or id
     Inspect(InspectFlags),
     /// Stacks: the services of a compose file
@@ -91,7 +91,7 @@ enum Command {
     #[command(subcommand)]
     Context(ContextCommand),
     #[command(flatten)]
-    OfImages(ImageShortcut),
+    ImageShortcut(ImageShortcut),
     /// All commands on images: also tag, rm, prune, inspect, history, save, load and import
     #[command(subcommand)]
     Image(ImageCommand),
@@ -125,35 +125,37 @@ enum Command {
 
 impl Cli {
     /// Reads a command line, the program's name first.
-    pub fn read(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Self, clap::Error> {
-        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-        match Self::try_parse_from(&words) {
+    pub fn parse_args(
+        args: impl IntoIterator<Item = impl Into<OsString>>,
+    ) -> Result<Self, clap::Error> {
+        let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
+        match Self::try_parse_from(&args) {
             // The command may contain a switch with a value.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
-                let matches = with_values(Self::command()).try_get_matches_from(words);
+                let matches = with_bool_values(Self::command()).try_get_matches_from(args);
                 matches.and_then(|matches| Self::from_arg_matches(&matches))
             }
-            read => read,
+            result => result,
         }
     }
 }
 
 /// Whether a command line, the program's name first, is about `run`, however wrong the rest of it is.
-pub fn is_run(words: &[OsString]) -> bool {
-    let mut words = words.iter().skip(1).map(|word| word.to_str().unwrap_or_default()).peekable();
-    while let Some(flag) = words.next_if(|word| word.starts_with('-')) {
+pub fn is_run(args: &[OsString]) -> bool {
+    let mut args = args.iter().skip(1).map(|arg| arg.to_str().unwrap_or_default()).peekable();
+    while let Some(flag) = args.next_if(|arg| arg.starts_with('-')) {
         if matches!(flag, "-H" | "--host" | "-c" | "--context") {
-            words.next();
+            args.next();
         }
     }
-    let _ = words.next_if_eq(&"container");
-    words.next() == Some("run")
+    let _ = args.next_if_eq(&"container");
+    args.next() == Some("run")
 }
 
 /// Lets switches also take `=true` and `=false`, as all of Docker's do. This is used only for parsing, because the help
 /// would list these values at each switch.
-fn with_values(command: clap::Command) -> clap::Command {
-    let switch = |arg: Arg| match arg.get_action() {
+fn with_bool_values(command: clap::Command) -> clap::Command {
+    let allow_value = |arg: Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)
             .num_args(0..=1)
@@ -162,7 +164,7 @@ fn with_values(command: clap::Command) -> clap::Command {
             .default_missing_value("true"),
         _ => arg,
     };
-    command.mut_args(switch).mut_subcommands(with_values)
+    command.mut_args(allow_value).mut_subcommands(with_bool_values)
 }
 
 /// Runs one command to its end.
@@ -175,22 +177,22 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Version(flags) => flags.run(target).await,
         Command::Completion(flags) => flags.run(Cli::command()),
         Command::Manual(flags) => flags.run(Cli::command()),
-        Command::AllOfCluster(command) => command.run(target).await,
+        Command::ClusterGroup(command) => command.run(target).await,
         Command::Context(command) => command.run().await,
         Command::Ui(flags) => flags.run(target).await,
         Command::System(SystemCommand::DialStdio(flags)) => flags.run(target).await,
-        command => ask_daemon(command, &Client::connect(target).await?).await,
+        command => run_with_client(command, &Client::connect(target).await?).await,
     }
 }
 
-async fn ask_daemon(command: Command, client: &Client) -> Result<()> {
+async fn run_with_client(command: Command, client: &Client) -> Result<()> {
     match command {
         Command::Cluster(command) => command.run(client).await,
         Command::Reach(flags) => flags.run(client).await,
         Command::Node(command) => command.run(client).await,
         Command::Service(command) => command.run(client).await,
         Command::Container(command) => command.run(client).await,
-        Command::AllOfContainers(command) => command.run(client).await,
+        Command::ContainerGroup(command) => command.run(client).await,
         Command::Inspect(flags) => flags.run(client).await,
         Command::Stack(command) => command.run(client).await,
         Command::Network(command) => command.run(client).await,
@@ -199,7 +201,7 @@ async fn ask_daemon(command: Command, client: &Client) -> Result<()> {
         Command::Client(command) => command.run(client).await,
         Command::Audit(flags) => flags.run(client).await,
         Command::Events(flags) => flags.run(client).await,
-        Command::OfImages(command) => ImageCommand::from(command).run(client).await,
+        Command::ImageShortcut(command) => ImageCommand::from(command).run(client).await,
         Command::Image(command) => command.run(client).await,
         Command::Manifest(command) => command.run(client).await,
         Command::Registry(command) => command.run(client).await,
@@ -210,7 +212,7 @@ async fn ask_daemon(command: Command, client: &Client) -> Result<()> {
         Command::Lab(_)
         | Command::Logout(_)
         | Command::Version(_)
-        | Command::AllOfCluster(_)
+        | Command::ClusterGroup(_)
         | Command::Context(_)
         | Command::Ui(_)
         | Command::Completion(_)
@@ -219,20 +221,20 @@ async fn ask_daemon(command: Command, client: &Client) -> Result<()> {
 }
 
 #[cfg(test)]
-mod documents;
+mod doc_examples;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn command_definitions_are_valid() {
         Cli::command().debug_assert();
-        with_values(Cli::command()).debug_assert();
+        with_bool_values(Cli::command()).debug_assert();
     }
 
     #[test]
-    fn a_wrong_run_is_known_by_its_words() {
+    fn detects_run_despite_invalid_arguments() {
         let is_run = |line: &str| is_run(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
         for line in
             ["x run --nonsense", "x -H unix:///s run", "x --host=a container run -p", "x -c a run"]
@@ -243,15 +245,15 @@ mod tests {
     }
 
     #[test]
-    fn every_switch_takes_true_and_false() {
-        let read = |line: &str| Cli::read(line.split(' ')).map(|cli| format!("{cli:?}"));
-        let create = |flags: &str| read(&format!("swarmctl network create {flags} net")).unwrap();
+    fn boolean_flags_accept_true_and_false() {
+        let parse = |line: &str| Cli::parse_args(line.split(' ')).map(|cli| format!("{cli:?}"));
+        let create = |flags: &str| parse(&format!("swarmctl network create {flags} net")).unwrap();
         assert_eq!(create("--attachable=true"), create("--attachable"));
         assert_eq!(create("--attachable=false --internal"), create("--internal"));
-        assert!(read("swarmctl network create --attachable=maybe net").is_err());
-        assert!(read("swarmctl network create --driver=a=b net more=false").is_err());
+        assert!(parse("swarmctl network create --attachable=maybe net").is_err());
+        assert!(parse("swarmctl network create --driver=a=b net more=false").is_err());
         // What follows the image is the container's.
-        let service = read("swarmctl service create busybox app --force=false").unwrap();
+        let service = parse("swarmctl service create busybox app --force=false").unwrap();
         assert!(service.contains("--force=false"), "{service}");
     }
 }

@@ -26,7 +26,7 @@ use swarm_api::NodeAvailability;
 use crate::client::Client;
 use crate::target::Target;
 
-pub use edit::cluster;
+pub use edit::get_cluster;
 pub use join_token::{join_command, token};
 pub use set_managers::SetManagersFlags;
 
@@ -64,7 +64,7 @@ pub enum ClusterCommand {
 
 /// All commands on the cluster.
 #[derive(Subcommand, Debug)]
-pub enum AllClusterCommands {
+pub enum ClusterGroupCommand {
     #[command(flatten)]
     Cluster(ClusterCommand),
     /// Copies of the whole state
@@ -77,7 +77,7 @@ pub enum AllClusterCommands {
     SetManagers(SetManagersFlags),
 }
 
-impl AllClusterCommands {
+impl ClusterGroupCommand {
     /// Runs the command. Some need no daemon, so the connection to `target` is made here.
     pub async fn run(self, target: &Target) -> Result<()> {
         match self {

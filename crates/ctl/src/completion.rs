@@ -7,7 +7,7 @@
 
 mod arguments;
 mod names;
-mod typed;
+mod request;
 
 use std::ffi::OsString;
 
@@ -17,10 +17,10 @@ use clap_complete::{CompletionCandidate, Shell};
 
 use crate::output;
 use crate::target::Target;
-use typed::Typed;
+use request::CommandLine;
 
 /// The first word of a call by a shell's script.
-pub const COMPLETE: &str = "__complete";
+pub const COMPLETE_COMMAND: &str = "__complete";
 
 /// Flags of `completion`.
 #[derive(Args, Debug)]
@@ -50,34 +50,42 @@ impl CompletionFlags {
 /// Answers a shell's script: what could be in the place of the word that is being typed, one in a line. Whatever goes wrong is
 /// not told, because it would be in the way of somebody who types.
 pub fn complete(request: &[OsString]) -> Result<()> {
-    let Some((language, typed)) = Typed::read(request) else { return Ok(()) };
-    let found = candidates(&typed);
-    let lines: String = found.iter().map(|one| language.line(one, &typed)).collect();
+    let Some((shell, line)) = CommandLine::parse(request) else { return Ok(()) };
+    let matches = find_candidates(&line);
+    let lines: String =
+        matches.iter().map(|candidate| shell.format_candidate(candidate, &line)).collect();
     Ok(output::raw(lines.as_bytes())?)
 }
 
-fn candidates(typed: &Typed) -> Vec<CompletionCandidate> {
-    let Some(at) = typed.words.len().checked_sub(1).filter(|at| *at > 0) else { return Vec::new() };
+fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
+    let Some(index) = line.args.len().checked_sub(1).filter(|index| *index > 0) else {
+        return Vec::new();
+    };
     // The daemon that the line names so far.
-    let before = crate::Cli::command().ignore_errors(true).try_get_matches_from(&typed.words[..at]);
-    let target = before.ok().and_then(|matches| Target::from_arg_matches(&matches).ok());
-    let mut command = arguments::with_names(crate::Cli::command(), &target.unwrap_or_default());
-    let here = std::env::current_dir().ok();
-    let words = typed.words.clone();
-    let found = clap_complete::engine::complete(&mut command, words, at, here.as_deref());
-    offered(found.unwrap_or_default(), typed.current())
+    let parsed =
+        crate::Cli::command().ignore_errors(true).try_get_matches_from(&line.args[..index]);
+    let target = parsed.ok().and_then(|matches| Target::from_arg_matches(&matches).ok());
+    let mut command =
+        arguments::with_completers(crate::Cli::command(), &target.unwrap_or_default());
+    let cwd = std::env::current_dir().ok();
+    let args = line.args.clone();
+    let candidates = clap_complete::engine::complete(&mut command, args, index, cwd.as_deref());
+    filter_flags(candidates.unwrap_or_default(), line.current())
 }
 
 /// Flags are offered to those who have begun one, or if there is nothing else; short ones never, because they are typed faster.
-fn offered(mut found: Vec<CompletionCandidate>, current: &str) -> Vec<CompletionCandidate> {
-    let begins = |candidate: &CompletionCandidate, with: &str| {
-        candidate.get_value().to_string_lossy().starts_with(with)
+fn filter_flags(
+    mut candidates: Vec<CompletionCandidate>,
+    current: &str,
+) -> Vec<CompletionCandidate> {
+    let has_prefix = |candidate: &CompletionCandidate, prefix: &str| {
+        candidate.get_value().to_string_lossy().starts_with(prefix)
     };
-    found.retain(|candidate| begins(candidate, "--") || !begins(candidate, "-"));
-    if !current.starts_with('-') && found.iter().any(|candidate| !begins(candidate, "-")) {
-        found.retain(|candidate| !begins(candidate, "-"));
+    candidates.retain(|candidate| has_prefix(candidate, "--") || !has_prefix(candidate, "-"));
+    if !current.starts_with('-') && candidates.iter().any(|candidate| !has_prefix(candidate, "-")) {
+        candidates.retain(|candidate| !has_prefix(candidate, "-"));
     }
-    found
+    candidates
 }
 
 #[cfg(test)]
@@ -85,40 +93,43 @@ mod tests {
     use super::*;
 
     /// What is offered for a line that ends where somebody types, without a daemon.
-    fn offered_for(line: &str) -> Vec<String> {
-        let words = line.split(' ').map(OsString::from).collect();
-        let found = candidates(&Typed { words });
-        found.iter().map(|one| one.get_value().to_string_lossy().into_owned()).collect()
+    fn complete_line(line: &str) -> Vec<String> {
+        let args = line.split(' ').map(OsString::from).collect();
+        let candidates = find_candidates(&CommandLine { args });
+        candidates
+            .iter()
+            .map(|candidate| candidate.get_value().to_string_lossy().into_owned())
+            .collect()
     }
 
     #[test]
-    fn commands_flags_and_their_values_are_offered() {
-        assert_eq!(offered_for("swarmctl serv"), ["service"]);
-        assert!(offered_for("swarmctl service ").contains(&"inspect".to_owned()));
-        assert!(offered_for("swarmctl service create --rep").contains(&"--replicas".to_owned()));
-        assert_eq!(offered_for("swarmctl service ls -o "), ["json", "yaml"]);
-        assert_eq!(offered_for("swarmctl service ls --output=y"), ["--output=yaml"]);
+    fn completes_commands_flags_and_values() {
+        assert_eq!(complete_line("swarmctl serv"), ["service"]);
+        assert!(complete_line("swarmctl service ").contains(&"inspect".to_owned()));
+        assert!(complete_line("swarmctl service create --rep").contains(&"--replicas".to_owned()));
+        assert_eq!(complete_line("swarmctl service ls -o "), ["json", "yaml"]);
+        assert_eq!(complete_line("swarmctl service ls --output=y"), ["--output=yaml"]);
     }
 
     #[test]
-    fn filters_are_offered_with_their_values() {
-        let keys = offered_for("swarmctl -H unix:///no/such node ls --filter ");
+    fn completes_filter_keys_and_values() {
+        let keys = complete_line("swarmctl -H unix:///no/such node ls --filter ");
         assert!(keys.contains(&"role=".to_owned()) && keys.contains(&"id=".to_owned()), "{keys:?}");
-        let roles = offered_for("swarmctl -H unix:///no/such node ls --filter role=");
+        let roles = complete_line("swarmctl -H unix:///no/such node ls --filter role=");
         assert_eq!(roles, ["role=manager", "role=worker"]);
-        assert_eq!(offered_for("swarmctl -H unix:///no/such node ls --filter name="), [""; 0]);
+        assert_eq!(complete_line("swarmctl -H unix:///no/such node ls --filter name="), [""; 0]);
     }
 
     #[test]
-    fn what_is_copied_may_be_a_path_here() {
-        let found = offered_for("swarmctl -H unix:///no/such cp /pro");
-        assert!(found.contains(&"/proc/".to_owned()), "{found:?}");
+    fn completes_local_paths_for_cp() {
+        let candidates = complete_line("swarmctl -H unix:///no/such cp /pro");
+        assert!(candidates.contains(&"/proc/".to_owned()), "{candidates:?}");
     }
 
     #[test]
-    fn without_a_daemon_there_are_no_names_and_flags_are_offered() {
-        let found = offered_for("swarmctl -H unix:///no/such service rm ");
-        assert!(found.contains(&"--help".to_owned()), "{found:?}");
-        assert!(offered_for("swarmctl -H unix:///no/such service rm x").is_empty());
+    fn falls_back_to_flags_without_daemon() {
+        let candidates = complete_line("swarmctl -H unix:///no/such service rm ");
+        assert!(candidates.contains(&"--help".to_owned()), "{candidates:?}");
+        assert!(complete_line("swarmctl -H unix:///no/such service rm x").is_empty());
     }
 }

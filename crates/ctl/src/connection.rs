@@ -19,84 +19,87 @@ use tokio::time::timeout;
 use crate::endpoint::Endpoint;
 
 /// A daemon that has not answered by then gets company: the next one is asked too.
-const HEAD_START: Duration = Duration::from_millis(300);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 /// A daemon that has not answered by then is taken to be down.
-const ANSWER: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same where somebody may have to type a password.
-const LOGIN: Duration = Duration::from_secs(120);
+const SSH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Exit code of ssh if it is ssh that has failed.
-const NO_LOGIN: i32 = 255;
+const EXIT_SSH_FAILED: i32 = 255;
 /// Exit code of a shell that does not find a program.
-const NO_PROGRAM: i32 = 127;
+const EXIT_NOT_FOUND: i32 = 127;
 
 /// Bytes to a daemon and back.
-pub trait Line: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Line for T {}
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 /// Daemons of one cluster, and how to get to them.
-pub struct Ways {
+pub struct Endpoints {
     pub endpoints: Vec<Endpoint>,
     /// What TLS needs.
     pub files: Option<ClientFiles>,
 }
 
 /// Connects, or says why no daemon answers. Later connections are made when they are needed, to whichever answers then.
-pub async fn open(ways: Ways) -> Result<swarm_client::Client> {
-    let first = ways.connect().await.context("cannot reach the cluster")?;
-    Ok(through(Arc::new(ways), Some(first)))
+pub async fn open(endpoints: Endpoints) -> Result<swarm_client::Client> {
+    let first = endpoints.connect().await.context("cannot reach the cluster")?;
+    Ok(build_client(Arc::new(endpoints), Some(first)))
 }
 
 /// Connects when something is asked.
-pub fn lazily(ways: Arc<Ways>) -> swarm_client::Client {
-    through(ways, None)
+pub fn open_lazy(endpoints: Arc<Endpoints>) -> swarm_client::Client {
+    build_client(endpoints, None)
 }
 
-fn through(ways: Arc<Ways>, first: Option<Box<dyn Line>>) -> swarm_client::Client {
+fn build_client(
+    endpoints: Arc<Endpoints>,
+    first: Option<Box<dyn Transport>>,
+) -> swarm_client::Client {
     let first = Arc::new(Mutex::new(first));
-    swarm_client::Client::over(move || {
-        let (ways, first) = (ways.clone(), first.clone());
+    swarm_client::Client::with_connector(move || {
+        let (endpoints, first) = (endpoints.clone(), first.clone());
         async move {
             let first = first.lock().await.take();
             match first {
-                Some(line) => Ok(line),
-                None => ways.connect().await,
+                Some(stream) => Ok(stream),
+                None => endpoints.connect().await,
             }
         }
     })
 }
 
-impl Ways {
+impl Endpoints {
     /// The daemons in words.
-    pub fn shown(&self) -> String {
-        let all: Vec<String> = self.endpoints.iter().map(Endpoint::to_string).collect();
-        all.join(" or ")
+    pub fn describe(&self) -> String {
+        let urls: Vec<String> = self.endpoints.iter().map(Endpoint::to_string).collect();
+        urls.join(" or ")
     }
 
-    async fn connect(&self) -> io::Result<Box<dyn Line>> {
-        let (mut waiting, mut refusals) = (self.endpoints.iter(), Vec::new());
+    async fn connect(&self) -> io::Result<Box<dyn Transport>> {
+        let (mut remaining, mut errors) = (self.endpoints.iter(), Vec::new());
         let mut attempts = FuturesUnordered::new();
         loop {
-            let next = waiting.next();
+            let next = remaining.next();
             attempts.extend(next.map(|endpoint| self.connect_to(endpoint)));
             if attempts.is_empty() {
-                return Err(io::Error::other(refusals.join("; ")));
+                return Err(io::Error::other(errors.join("; ")));
             }
-            let patience = if next.is_some() { HEAD_START } else { Duration::MAX };
-            match timeout(patience, attempts.next()).await {
-                Ok(Some(Ok(line))) => return Ok(line),
+            let delay = if next.is_some() { ATTEMPT_DELAY } else { Duration::MAX };
+            match timeout(delay, attempts.next()).await {
+                Ok(Some(Ok(stream))) => return Ok(stream),
                 // All daemons of a cluster would say the same.
                 Ok(Some(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
                     return Err(error);
                 }
-                Ok(Some(Err(error))) => refusals.push(error.to_string()),
+                Ok(Some(Err(error))) => errors.push(error.to_string()),
                 Ok(None) | Err(_) => {}
             }
         }
     }
 
-    async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Line>> {
-        let late =
+    async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
+        let timed_out =
             |_| io::Error::new(io::ErrorKind::TimedOut, format!("{endpoint} does not answer"));
         match endpoint {
             Endpoint::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
@@ -104,23 +107,26 @@ impl Ways {
                 let missing = "tcp:// needs the files of a client: import its context, or name \
                                their folder with SWARM_CERT_PATH";
                 let files = self.files.as_ref().ok_or_else(|| io::Error::other(missing))?;
-                let connected = timeout(ANSWER, files.connect(host, *port)).await.map_err(late)?;
-                let named = |e: io::Error| io::Error::new(e.kind(), format!("{endpoint}: {e}"));
-                Ok(Box::new(connected.map_err(named)?))
+                let connected = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
+                    .await
+                    .map_err(timed_out)?;
+                let add_context =
+                    |e: io::Error| io::Error::new(e.kind(), format!("{endpoint}: {e}"));
+                Ok(Box::new(connected.map_err(add_context)?))
             }
             Endpoint::Ssh { login, port, socket } => {
-                timeout(LOGIN, connect_by_ssh(login, *port, socket)).await.map_err(late)?
+                timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket)).await.map_err(timed_out)?
             }
         }
     }
 }
 
 /// Has `swarmctl` on the other host pass everything on to the daemon there.
-async fn connect_by_ssh(
+async fn connect_ssh(
     login: &str,
     port: Option<u16>,
     socket: &Path,
-) -> io::Result<Box<dyn Line>> {
+) -> io::Result<Box<dyn Transport>> {
     let host = format!("unix://{}", socket.display());
     let host = shlex::try_quote(&host).map_err(io::Error::other)?;
     let mut ssh = Command::new("ssh");
@@ -129,8 +135,8 @@ async fn connect_by_ssh(
         ssh.args(["-p", &port.to_string()]);
     }
     ssh.args(["--", login, &format!("swarmctl --host {host} system dial-stdio")]);
-    let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let mut ssh = started.map_err(|e| io::Error::new(e.kind(), format!("cannot run ssh: {e}")))?;
+    let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut ssh = spawned.map_err(|e| io::Error::new(e.kind(), format!("cannot run ssh: {e}")))?;
     let (Some(input), Some(output)) = (ssh.stdin.take(), ssh.stdout.take()) else {
         return Err(io::Error::other("ssh has no streams"));
     };
@@ -139,8 +145,8 @@ async fn connect_by_ssh(
     if output.fill_buf().await?.is_empty() {
         // The reason stands above, in the words of ssh or of the other host.
         return Err(io::Error::other(match ssh.wait().await?.code() {
-            Some(NO_LOGIN) => format!("ssh cannot log in to {login}"),
-            Some(NO_PROGRAM) => {
+            Some(EXIT_SSH_FAILED) => format!("ssh cannot log in to {login}"),
+            Some(EXIT_NOT_FOUND) => {
                 format!("{login} has no swarmctl, or not on the PATH of commands by ssh")
             }
             _ => format!("{login} may not use {}, or no swarmd is there", socket.display()),

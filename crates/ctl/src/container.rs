@@ -8,18 +8,18 @@ mod commit;
 mod cp;
 mod create;
 mod diff;
-mod each;
 mod exec;
 mod export;
 mod flags;
 mod inspect;
+mod lifecycle;
 mod logs;
 pub mod ls;
-mod place;
 mod port;
 mod port_forward;
 mod prune;
 mod rename;
+mod resolve;
 mod rm;
 mod run;
 mod signals;
@@ -35,7 +35,7 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
-pub use place::NodeFlag;
+pub use resolve::NodeFlag;
 
 /// Commands that need not be written after `container`.
 #[derive(Subcommand, Debug)]
@@ -58,19 +58,19 @@ pub enum ContainerCommand {
     /// Show what containers use, as it changes
     Stats(stats::StatsFlags),
     /// Make a container without starting it
-    Create(Box<create::OnlyCreateFlags>),
+    Create(Box<create::CreateCommandFlags>),
     /// Start containers
     Start(start::StartFlags),
     /// Stop containers
-    Stop(each::StopFlags),
+    Stop(lifecycle::StopFlags),
     /// Stop containers and start them again
-    Restart(each::StopFlags),
+    Restart(lifecycle::StopFlags),
     /// Kill containers, or send them a signal
-    Kill(each::KillFlags),
+    Kill(lifecycle::KillFlags),
     /// Suspend all processes of containers
-    Pause(each::EachFlags),
+    Pause(lifecycle::ContainersFlags),
     /// Let suspended containers go on
-    Unpause(each::EachFlags),
+    Unpause(lifecycle::ContainersFlags),
     /// Wait until containers have ended, and show their exit codes
     Wait(wait::WaitFlags),
     /// Remove containers
@@ -92,9 +92,9 @@ pub enum ContainerCommand {
 
 /// All commands on containers.
 #[derive(Subcommand, Debug)]
-pub enum AllContainerCommands {
+pub enum ContainerGroupCommand {
     #[command(flatten)]
-    Usual(ContainerCommand),
+    Common(ContainerCommand),
     /// Show all there is to say of containers
     Inspect(inspect::InspectFlags),
     /// Change what containers may use
@@ -103,11 +103,11 @@ pub enum AllContainerCommands {
     Prune(prune::PruneFlags),
 }
 
-impl AllContainerCommands {
+impl ContainerGroupCommand {
     /// Runs it.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
-            Self::Usual(command) => command.run(client).await,
+            Self::Common(command) => command.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Update(flags) => flags.run(client).await,
             Self::Prune(flags) => flags.run(client).await,

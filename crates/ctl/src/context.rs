@@ -9,7 +9,7 @@ mod ls;
 mod rm;
 mod show;
 pub mod store;
-mod use_it;
+mod switch;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -34,7 +34,7 @@ pub enum ContextCommand {
     /// Show the name of the context that counts
     Show(show::ShowFlags),
     /// Have a context count from now on
-    Use(use_it::UseFlags),
+    Use(switch::UseFlags),
 }
 
 impl ContextCommand {

@@ -7,9 +7,9 @@ use std::str::FromStr;
 use anyhow::{Error, anyhow};
 
 /// The socket of a daemon by default.
-pub const SOCKET: &str = "/run/swarmd/swarmd.sock";
+pub const DEFAULT_SOCKET: &str = "/run/swarmd/swarmd.sock";
 /// The port on which nodes serve clients, as with Docker.
-pub const PORT: u16 = 2376;
+pub const DEFAULT_PORT: u16 = 2376;
 
 /// A place where a daemon answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,24 +26,24 @@ impl FromStr for Endpoint {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let read = || match text.split_once("://")? {
+        let parse = || match text.split_once("://")? {
             ("unix", path) => path.starts_with('/').then(|| Self::Unix(path.into())),
-            ("tcp", place) => {
-                let (host, port) = place_of(place.trim_end_matches('/'))?;
-                Some(Self::Tcp { host: host.to_owned(), port: port.unwrap_or(PORT) })
+            ("tcp", authority) => {
+                let (host, port) = split_host_port(authority.trim_end_matches('/'))?;
+                Some(Self::Tcp { host: host.to_owned(), port: port.unwrap_or(DEFAULT_PORT) })
             }
-            ("ssh", place) => {
-                let (place, path) = place.split_once('/').unwrap_or((place, ""));
+            ("ssh", authority) => {
+                let (authority, path) = authority.split_once('/').unwrap_or((authority, ""));
                 let socket =
-                    if path.is_empty() { SOCKET.into() } else { format!("/{path}").into() };
-                let (login, port) = place_of(place)?;
+                    if path.is_empty() { DEFAULT_SOCKET.into() } else { format!("/{path}").into() };
+                let (login, port) = split_host_port(authority)?;
                 // It would be an option of the ssh command.
                 let is_option = login.starts_with('-') || login.contains("@-");
                 (!is_option).then(|| Self::Ssh { login: login.to_owned(), port, socket })
             }
             _ => None,
         };
-        read().ok_or_else(|| {
+        parse().ok_or_else(|| {
             anyhow!(
                 "invalid host \"{text}\": want unix:///PATH, tcp://HOST[:PORT] or \
                  ssh://[USER@]HOST[:PORT][/PATH]"
@@ -53,7 +53,7 @@ impl FromStr for Endpoint {
 }
 
 /// Host and port of `HOST`, `HOST:PORT` or `[IPV6]:PORT`, without the brackets.
-fn place_of(text: &str) -> Option<(&str, Option<u16>)> {
+fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),
         Some((host, rest)) => (host, Some(rest.strip_prefix(':')?)),
@@ -63,8 +63,8 @@ fn place_of(text: &str) -> Option<(&str, Option<u16>)> {
         },
     };
     let port = port.map(str::parse).transpose().ok()?;
-    let is_plain = |c: char| !c.is_whitespace() && !c.is_control() && !"/[]".contains(c);
-    (!host.is_empty() && host.chars().all(is_plain)).then_some((host, port))
+    let is_valid = |c: char| !c.is_whitespace() && !c.is_control() && !"/[]".contains(c);
+    (!host.is_empty() && host.chars().all(is_valid)).then_some((host, port))
 }
 
 impl Display for Endpoint {
@@ -78,7 +78,7 @@ impl Display for Endpoint {
                 if let Some(port) = port {
                     write!(f, ":{port}")?;
                 }
-                if socket.as_os_str() == SOCKET {
+                if socket.as_os_str() == DEFAULT_SOCKET {
                     Ok(())
                 } else {
                     write!(f, "{}", socket.display())
@@ -93,8 +93,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn daemons_are_named_as_docker_names_them() {
-        for (text, shown) in [
+    fn parses_docker_style_hosts() {
+        for (text, expected) in [
             ("unix:///run/x.sock", "unix:///run/x.sock"),
             ("tcp://m1", "tcp://m1:2376"),
             ("tcp://10.0.0.1:99/", "tcp://10.0.0.1:99"),
@@ -102,7 +102,7 @@ mod tests {
             ("ssh://root@m1", "ssh://root@m1"),
             ("ssh://m1:22/run/x.sock", "ssh://m1:22/run/x.sock"),
         ] {
-            assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), shown);
+            assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), expected);
         }
         for text in [
             "",
@@ -115,8 +115,8 @@ mod tests {
             "ssh://a@-b",
             "ssh://a b",
         ] {
-            let refused = text.parse::<Endpoint>().unwrap_err().to_string();
-            assert!(refused.starts_with("invalid host"), "{text}");
+            let error = text.parse::<Endpoint>().unwrap_err().to_string();
+            assert!(error.starts_with("invalid host"), "{text}");
         }
     }
 }

@@ -2,8 +2,8 @@
 //! manager.
 
 pub mod archive;
-mod everywhere;
-pub mod steps;
+mod fan_out;
+pub mod json_progress;
 
 use std::fmt::{Display, Formatter};
 use std::io;
@@ -23,10 +23,10 @@ use swarm_client::engine::EngineError;
 
 use crate::client::Client;
 
-pub use everywhere::get_everywhere;
+pub use fan_out::get_from_all_nodes;
 
 /// Characters that stand for themselves in a path (RFC 3986, section 2.3).
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// What is sent with a request.
 pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, io::Error>;
@@ -41,22 +41,22 @@ pub struct Engine {
 
 /// Why an engine has not done what it was asked for.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct ApiError {
     pub status: StatusCode,
     pub message: String,
     /// That of a program that could not be run, as a shell has it.
     pub exit_code: Option<u8>,
 }
 
-impl Display for Refusal {
+impl Display for ApiError {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for ApiError {}
 
-impl Refusal {
+impl ApiError {
     /// Because nothing has this name.
     pub fn not_found(message: String) -> Self {
         Self { status: StatusCode::NOT_FOUND, message, exit_code: None }
@@ -64,70 +64,70 @@ impl Refusal {
 }
 
 /// Whether an engine has refused with this status.
-pub fn is_refused(error: &anyhow::Error, status: StatusCode) -> bool {
-    error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.status == status)
+pub fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
+    error.downcast_ref::<ApiError>().is_some_and(|error| error.status == status)
 }
 
 /// The path of a call, of its parts and parameters.
-pub fn path(parts: &[&str], parameters: &[(&str, &str)]) -> String {
-    let written = |text| utf8_percent_encode(text, PLAIN);
+pub fn path(segments: &[&str], parameters: &[(&str, &str)]) -> String {
+    let encode = |text| utf8_percent_encode(text, ENCODE_SET);
     let mut path = String::new();
-    for part in parts {
-        path += &format!("/{}", written(part));
+    for segment in segments {
+        path += &format!("/{}", encode(segment));
     }
-    for (at, (name, value)) in parameters.iter().enumerate() {
-        let mark = if at == 0 { '?' } else { '&' };
-        path += &format!("{mark}{name}={}", written(value));
+    for (index, (name, value)) in parameters.iter().enumerate() {
+        let separator = if index == 0 { '?' } else { '&' };
+        path += &format!("{separator}{name}={}", encode(value));
     }
     path
 }
 
 /// No body.
-pub fn nothing() -> Body {
+pub fn empty_body() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// A body that comes piece by piece.
-pub fn pieces(pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
+pub fn stream_body(stream_body: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
     use futures::TryStreamExt;
-    StreamBody::new(pieces.map_ok(Frame::data)).boxed_unsync()
+    StreamBody::new(stream_body.map_ok(Frame::data)).boxed_unsync()
 }
 
 impl Engine {
     /// That of `node`, or of the connected one.
-    pub fn of(client: &Client, node: Option<&str>) -> Self {
+    pub fn new(client: &Client, node: Option<&str>) -> Self {
         Self { client: client.clone(), node: node.map(str::to_owned) }
     }
 
     /// Sends a request, and fails unless it is carried out.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
-        let answer = match self.client.ask_engine(self.node.as_deref(), request).await {
-            Ok(answer) => answer,
-            Err(EngineError::Refused(status)) => return Err(self.client.explain(status).await),
+        let response = match self.client.send_engine_request(self.node.as_deref(), request).await {
+            Ok(response) => response,
+            Err(EngineError::Connect(status)) => return Err(self.client.explain(status).await),
             Err(error) => return Err(error.into()),
         };
-        let status = answer.status();
+        let status = response.status();
         if !status.is_client_error() && !status.is_server_error() {
-            return Ok(answer);
+            return Ok(response);
         }
-        let told = read(answer).await.unwrap_or_default();
-        let message = match told["message"].as_str() {
+        let body = read_json(response).await.unwrap_or_default();
+        let message = match body["message"].as_str() {
             Some(message) => message.to_owned(),
             None => format!("the engine answered {status} without a reason"),
         };
-        let exit_code = told["exitCode"].as_u64().and_then(|code| u8::try_from(code).ok());
-        Err(Refusal { status, message, exit_code }.into())
+        let exit_code = body["exitCode"].as_u64().and_then(|code| u8::try_from(code).ok());
+        Err(ApiError { status, message, exit_code }.into())
     }
 
     /// Sends a request without a body. The answer may be a stream.
-    pub async fn ask(&self, method: Method, path: String) -> Result<Response<Incoming>> {
+    pub async fn request(&self, method: Method, path: String) -> Result<Response<Incoming>> {
         let request = Request::builder().method(method).uri(path).header(HOST, "node");
-        self.send(request.body(nothing())?).await
+        self.send(request.body(empty_body())?).await
     }
 
     /// What a path shows.
     pub async fn get(&self, path: String) -> Result<Value> {
-        read(self.ask(Method::GET, path).await?).await
+        read_json(self.request(Method::GET, path).await?).await
     }
 
     /// Has the engine do something. Null if it tells nothing of it.
@@ -135,11 +135,11 @@ impl Engine {
         let bytes = Full::from(body.to_string()).map_err(|never| match never {}).boxed_unsync();
         let request = Request::post(path).header(HOST, "node");
         let request = request.header(CONTENT_TYPE, "application/json").body(bytes)?;
-        read(self.send(request).await?).await
+        read_json(self.send(request).await?).await
     }
 
     /// Opens a connection to the streams of a container or a command.
-    pub async fn open(&self, path: String, body: &Value) -> Result<TokioIo<Upgraded>> {
+    pub async fn upgrade(&self, path: String, body: &Value) -> Result<TokioIo<Upgraded>> {
         let bytes = Full::from(body.to_string()).map_err(|never| match never {}).boxed_unsync();
         let request = Request::post(path)
             .header(HOST, "node")
@@ -147,20 +147,20 @@ impl Engine {
             .header(CONNECTION, "Upgrade")
             .header(UPGRADE, "tcp")
             .body(bytes)?;
-        let mut answer = self.send(request).await?;
-        let opened = hyper::upgrade::on(&mut answer).await;
-        Ok(TokioIo::new(opened.context("the engine opened no stream")?))
+        let mut response = self.send(request).await?;
+        let upgraded = hyper::upgrade::on(&mut response).await;
+        Ok(TokioIo::new(upgraded.context("the engine opened no stream")?))
     }
 }
 
 /// The engine, or the way there, ended in the middle of an answer. What HTTP says of it helps nobody.
-fn lost<E>(_: E) -> anyhow::Error {
+fn connection_lost<E>(_: E) -> anyhow::Error {
     anyhow::anyhow!("the connection to the node was lost")
 }
 
 /// The answer as a whole. Null if it is empty.
-pub async fn read(answer: Response<Incoming>) -> Result<Value> {
-    let bytes = answer.into_body().collect().await.map_err(lost)?.to_bytes();
+pub async fn read_json(response: Response<Incoming>) -> Result<Value> {
+    let bytes = response.into_body().collect().await.map_err(connection_lost)?.to_bytes();
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_a_user_writes_is_one_part_of_a_path() {
+    fn percent_encodes_segments_and_parameters() {
         assert_eq!(path(&["containers", "web.1", "json"], &[]), "/containers/web.1/json");
         assert_eq!(
             path(&["containers", "a/../b?c"], &[("t", "5"), ("signal", "a&b")]),

@@ -8,18 +8,18 @@ use futures::{StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
 use hyper::Method;
 use serde_json::Value;
-use swarm_docker_json::time::rfc3339;
+use swarm_docker_types::time::rfc3339;
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
 use crate::age::parse_for_engine;
 use crate::client::Client;
 use crate::engine::{Engine, path};
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::output;
-use crate::template::{Subject, Template};
+use crate::template::{DataKind, Template};
 
-const FILTERS: Keys = Keys(&[
+const FILTERS: FilterKeys = FilterKeys(&[
     ("config", &[]),
     ("container", &[]),
     ("daemon", &[]),
@@ -51,7 +51,7 @@ const FILTERS: Keys = Keys(&[
     ("volume", &[]),
 ]);
 /// Bytes of one event. It has all labels of its object, which managers limit to less.
-const LONGEST: usize = 8 << 20;
+const MAX_EVENT_SIZE: usize = 8 << 20;
 
 /// Flags of `events`.
 #[derive(Args, Debug)]
@@ -74,37 +74,39 @@ pub struct EventsFlags {
 }
 
 /// How an event is shown.
-enum Form {
+enum EventFormat {
     Plain,
-    Line,
+    Json,
     Template(Box<Template>),
 }
 
 impl EventsFlags {
     /// Shows events as they come.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let form = match self.format.as_deref() {
-            None | Some("") => Form::Plain,
-            Some("json") => Form::Line,
-            Some(source) => Form::Template(Box::new(Template::parse(source, Subject::Object)?)),
+        let format = match self.format.as_deref() {
+            None | Some("") => EventFormat::Plain,
+            Some("json") => EventFormat::Json,
+            Some(source) => {
+                EventFormat::Template(Box::new(Template::parse(source, DataKind::Object)?))
+            }
         };
         let now = SystemTime::now();
         let filters = FilterSet::from(self.filter.as_slice()).json().to_string();
         let since = parse_for_engine(self.since.as_deref(), now)?;
         let until = parse_for_engine(self.until.as_deref(), now)?;
-        let wanted = [("filters", &*filters), ("since", &since), ("until", &until)];
-        let engine = Engine::of(client, self.node.as_deref());
-        let answer = engine.ask(Method::GET, path(&["events"], &wanted)).await?;
-        let body = answer.into_body().into_data_stream().map_err(std::io::Error::other);
-        let lines = LinesCodec::new_with_max_length(LONGEST);
+        let query = [("filters", &*filters), ("since", &since), ("until", &until)];
+        let engine = Engine::new(client, self.node.as_deref());
+        let response = engine.request(Method::GET, path(&["events"], &query)).await?;
+        let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
+        let lines = LinesCodec::new_with_max_length(MAX_EVENT_SIZE);
         let mut lines = FramedRead::new(StreamReader::new(body), lines);
         while let Some(line) = lines.next().await {
             let line = line.context("the connection to the node was lost")?;
             let event: Value = serde_json::from_str(&line).context("the event is no JSON")?;
-            match &form {
-                Form::Plain => output::line(plain(&event))?,
-                Form::Line => output::exact(event)?,
-                Form::Template(template) => output::exact(template.render(&event)?)?,
+            match &format {
+                EventFormat::Plain => output::line(format_event(&event))?,
+                EventFormat::Json => output::verbatim(event)?,
+                EventFormat::Template(template) => output::verbatim(template.render(&event)?)?,
             }
         }
         Ok(())
@@ -112,14 +114,15 @@ impl EventsFlags {
 }
 
 /// `2026-01-02T15:04:05Z container start 3f2a (image=web:1, name=web)`
-fn plain(event: &Value) -> String {
+fn format_event(event: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let at = event["timeNano"].as_i64().map(swarm_api::time::from_nanos);
+    let time = event["timeNano"].as_i64().map(swarm_api::time::from_nanos);
     let (kind, action) = (text(&event["Type"]), text(&event["Action"]));
     let attributes = event["Actor"]["Attributes"].as_object().into_iter().flatten();
     let attributes: Vec<String> =
         attributes.map(|(key, value)| format!("{key}={}", text(value))).collect();
-    let line = format!("{} {kind} {action} {}", rfc3339(at.as_ref()), text(&event["Actor"]["ID"]));
+    let line =
+        format!("{} {kind} {action} {}", rfc3339(time.as_ref()), text(&event["Actor"]["ID"]));
     if attributes.is_empty() { line } else { format!("{line} ({})", attributes.join(", ")) }
 }
 
@@ -130,15 +133,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_a_line_with_its_attributes() {
+    fn formats_event_with_attributes() {
         let event = json!({
             "Type": "container", "Action": "die", "timeNano": 1_000_000_000,
             "Actor": {"ID": "c1", "Attributes": {"name": "web", "exitCode": "1"}},
         });
-        let line = plain(&event);
+        let line = format_event(&event);
         assert!(line.starts_with("1970-01-01T00:00:01"), "{line}");
         assert!(line.ends_with(" container die c1 (exitCode=1, name=web)"), "{line}");
-        let template = Template::parse("{{.Actor.Attributes.name}} {{.TimeNano}}", Subject::Object);
+        let template =
+            Template::parse("{{.Actor.Attributes.name}} {{.TimeNano}}", DataKind::Object);
         assert_eq!(template.unwrap().render(&event).unwrap(), "web 1000000000");
     }
 }

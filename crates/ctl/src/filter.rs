@@ -14,10 +14,10 @@ use swarm_api::Filters;
 pub type Key = (&'static str, &'static [&'static str]);
 
 /// Words for yes and no.
-pub const TRUTH: &[&str] = &["true", "false", "1", "0"];
+pub const BOOL_VALUES: &[&str] = &["true", "false", "1", "0"];
 
 /// Keys of all commands that remove what nobody needs.
-pub const FOR_PRUNE: Keys = Keys(&[("label", &[]), ("label!", &[]), ("until", &[])]);
+pub const PRUNE_KEYS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[]), ("until", &[])]);
 
 /// One filter that was given.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,17 +28,17 @@ pub struct Filter {
 
 /// Reads the filters of a command. Keys and values that there are not are refused with those that there are.
 #[derive(Clone, Copy, Debug)]
-pub struct Keys(pub &'static [Key]);
+pub struct FilterKeys(pub &'static [Key]);
 
-impl Keys {
-    fn read(self, text: &str) -> Result<Filter, String> {
+impl FilterKeys {
+    fn parse_filter(self, text: &str) -> Result<Filter, String> {
         let Some((key, value)) = text.split_once('=') else {
             return Err(format!("invalid filter '{text}': use key=value"));
         };
         let (key, value) = (key.trim().to_lowercase(), value.trim().to_owned());
-        let Some((_, values)) = self.0.iter().find(|(known, _)| *known == key) else {
-            let known: Vec<&str> = self.0.iter().map(|(known, _)| *known).collect();
-            return Err(format!("invalid filter '{key}': allowed are {}", known.join(", ")));
+        let Some((_, values)) = self.0.iter().find(|(name, _)| *name == key) else {
+            let name: Vec<&str> = self.0.iter().map(|(name, _)| *name).collect();
+            return Err(format!("invalid filter '{key}': allowed are {}", name.join(", ")));
         };
         if !values.is_empty() && !values.contains(&value.as_str()) {
             let values = values.join(", ");
@@ -48,7 +48,7 @@ impl Keys {
     }
 }
 
-impl TypedValueParser for Keys {
+impl TypedValueParser for FilterKeys {
     type Value = Filter;
 
     fn parse_ref(
@@ -57,8 +57,8 @@ impl TypedValueParser for Keys {
         _: Option<&Arg>,
         value: &OsStr,
     ) -> Result<Filter, clap::Error> {
-        self.read(&value.to_string_lossy()).map_err(|why| {
-            clap::Error::raw(ErrorKind::ValueValidation, why + "\n").with_cmd(command)
+        self.parse_filter(&value.to_string_lossy()).map_err(|message| {
+            clap::Error::raw(ErrorKind::ValueValidation, message + "\n").with_cmd(command)
         })
     }
 
@@ -99,19 +99,19 @@ impl FilterSet {
 
     /// The same for values that are regular expressions, which need not cover the whole text.
     pub fn matches(&self, key: &str, text: &str) -> bool {
-        let is_in = |pattern: &str| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text));
-        self.allows(key, |value| value == text || is_in(value))
+        let is_match = |pattern: &str| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text));
+        self.allows(key, |value| value == text || is_match(value))
     }
 
     /// Whether all `label=k` and `label=k=v` of `key` match.
     pub fn labels_match(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
-        self.values(key).iter().all(|wanted| {
-            let (name, value) = match wanted.split_once('=') {
+        self.values(key).iter().all(|filter| {
+            let (name, value) = match filter.split_once('=') {
                 Some((name, value)) => (name, Some(value)),
-                None => (wanted.as_str(), None),
+                None => (filter.as_str(), None),
             };
-            let found = labels.and_then(|l| l.get(name));
-            found.is_some_and(|f| value.is_none_or(|v| v == f))
+            let actual = labels.and_then(|l| l.get(name));
+            actual.is_some_and(|f| value.is_none_or(|v| v == f))
         })
     }
 
@@ -135,7 +135,7 @@ impl FilterSet {
 pub mod tests {
     use super::*;
 
-    const KEYS: Keys = Keys(&[
+    const KEYS: FilterKeys = FilterKeys(&[
         ("driver", &[]),
         ("id", &[]),
         ("label", &[]),
@@ -147,12 +147,13 @@ pub mod tests {
 
     /// What `--filter` makes of these.
     pub fn set(flags: &[&str]) -> FilterSet {
-        let filters: Vec<Filter> = flags.iter().map(|flag| KEYS.read(flag).unwrap()).collect();
+        let filters: Vec<Filter> =
+            flags.iter().map(|flag| KEYS.parse_filter(flag).unwrap()).collect();
         FilterSet::from(filters.as_slice())
     }
 
     #[test]
-    fn values_of_one_key_are_alternatives() {
+    fn values_of_same_key_are_alternatives() {
         let filters = set(&["role=manager", "role=worker"]);
         assert!(filters.allows("role", |r| r == "worker"));
         assert!(!filters.allows("role", |r| r == "other"));
@@ -168,7 +169,7 @@ pub mod tests {
     }
 
     #[test]
-    fn names_may_be_patterns() {
+    fn names_match_as_patterns() {
         assert!(set(&["name=^we.$", "name=x"]).matches("name", "web"));
         assert!(
             set(&["name=e"]).matches("name", "web") && !set(&["name=^e"]).matches("name", "web")
@@ -178,13 +179,15 @@ pub mod tests {
     }
 
     #[test]
-    fn what_nothing_can_be_filtered_by_is_refused_with_what_there_is() {
-        let said = |text: &str| Keys(&[("id", &[]), ("dangling", TRUTH)]).read(text).unwrap_err();
-        assert_eq!(said("x=1"), "invalid filter 'x': allowed are id, dangling");
+    fn rejects_unknown_keys_and_values() {
+        let error = |text: &str| {
+            FilterKeys(&[("id", &[]), ("dangling", BOOL_VALUES)]).parse_filter(text).unwrap_err()
+        };
+        assert_eq!(error("x=1"), "invalid filter 'x': allowed are id, dangling");
         assert_eq!(
-            said("dangling=no"),
+            error("dangling=no"),
             "invalid filter 'dangling=no': allowed are true, false, 1, 0"
         );
-        assert_eq!(said("id"), "invalid filter 'id': use key=value");
+        assert_eq!(error("id"), "invalid filter 'id': use key=value");
     }
 }

@@ -25,7 +25,7 @@ pub use build::BuildFlags;
 pub use load::load;
 pub use prune::prune;
 pub use tag::tag;
-pub use transfer::{copy, holder, pull, push};
+pub use transfer::{copy, find_source, pull, push};
 
 /// Whose images a command is about.
 #[derive(Args, Debug, Default, Clone)]
@@ -36,12 +36,12 @@ pub struct NodeFlag {
 }
 
 impl NodeFlag {
-    fn is_given(&self) -> bool {
+    fn is_set(&self) -> bool {
         self.node.is_some()
     }
 
     fn engine(&self, client: &Client) -> Engine {
-        Engine::of(client, self.node.as_deref())
+        Engine::new(client, self.node.as_deref())
     }
 }
 

@@ -7,21 +7,21 @@ use anyhow::{Context, Result};
 use crate::output;
 
 /// Largest file or input in bytes. What is made of it has lower limits.
-const MAX: u64 = 8 << 20;
+const MAX_INPUT_SIZE: u64 = 8 << 20;
 /// Folders with the open files of this process.
-const HANDED_OVER: [&str; 3] = ["/dev/fd/", "/proc/self/fd/", "/dev/stdin"];
+const FD_PREFIXES: [&str; 3] = ["/dev/fd/", "/proc/self/fd/", "/dev/stdin"];
 
 /// Whether the path is a stream, such as `<(command)` of a shell, or a named pipe.
 pub fn is_stream(path: &str) -> bool {
-    HANDED_OVER.iter().any(|place| path.starts_with(place))
-        || std::fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
+    FD_PREFIXES.iter().any(|prefix| path.starts_with(prefix))
+        || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
 }
 
 /// Reads `file`, or stdin for `-`.
 pub async fn read(file: &str) -> Result<Vec<u8>> {
     let name = file.to_owned();
     tokio::task::spawn_blocking(move || match name.as_str() {
-        "-" => to_end(std::io::stdin().lock()).context("cannot read stdin"),
+        "-" => read_limited(std::io::stdin().lock()).context("cannot read stdin"),
         path => read_file(path),
     })
     .await?
@@ -29,41 +29,41 @@ pub async fn read(file: &str) -> Result<Vec<u8>> {
 
 /// Reads all of a file, pipe or device. Any kind is allowed, because the user named it.
 pub fn read_file(path: &str) -> Result<Vec<u8>> {
-    std::fs::File::open(path).and_then(to_end).with_context(|| format!("cannot read {path}"))
+    std::fs::File::open(path).and_then(read_limited).with_context(|| format!("cannot read {path}"))
 }
 
 /// Reads all of `path` as text.
 pub fn read_text(path: &str) -> io::Result<String> {
-    let data = std::fs::File::open(path).and_then(to_end)?;
+    let data = std::fs::File::open(path).and_then(read_limited)?;
     String::from_utf8(data).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }
 
-fn to_end(input: impl Read) -> io::Result<Vec<u8>> {
+fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
     let mut data = Vec::new();
-    input.take(MAX + 1).read_to_end(&mut data)?;
-    if data.len() as u64 > MAX {
-        Err(io::Error::other(format!("it is longer than {MAX} bytes")))
+    input.take(MAX_INPUT_SIZE + 1).read_to_end(&mut data)?;
+    if data.len() as u64 > MAX_INPUT_SIZE {
+        Err(io::Error::other(format!("it is longer than {MAX_INPUT_SIZE} bytes")))
     } else {
         Ok(data)
     }
 }
 
 /// Asks a question on the terminal. Only `y` and `yes` confirm it. Fails if there is nobody to answer.
-pub async fn confirmed(question: &str) -> Result<bool> {
-    output::note(format_args!("{question}. Are you sure you want to continue? [y/N]"));
-    let answer = tokio::task::spawn_blocking(|| {
+pub async fn confirm(warning: &str) -> Result<bool> {
+    output::diagnostic(format_args!("{warning}. Are you sure you want to continue? [y/N]"));
+    let reply = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).map(|_| line)
     });
-    let answer = answer.await?.context("cannot read the answer from stdin")?;
-    if answer.is_empty() {
+    let reply = reply.await?.context("cannot read the answer from stdin")?;
+    if reply.is_empty() {
         anyhow::bail!("nobody answers on stdin: --force does without the question");
     }
-    Ok(is_yes(&answer))
+    Ok(is_yes(&reply))
 }
 
-fn is_yes(answer: &str) -> bool {
-    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+fn is_yes(reply: &str) -> bool {
+    matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
 #[cfg(test)]
@@ -71,13 +71,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_never_ends_is_read_up_to_a_limit() {
+    fn rejects_input_over_size_limit() {
         let error = format!("{:#}", read_file("/dev/zero").unwrap_err());
         assert_eq!(error, "cannot read /dev/zero: it is longer than 8388608 bytes");
     }
 
     #[test]
-    fn a_pipe_is_read_whoever_has_opened_it() {
+    fn reads_inherited_and_named_pipes() {
         let (reader, mut writer) = io::pipe().unwrap();
         io::Write::write_all(&mut writer, b"services: {}").unwrap();
         drop(writer);
@@ -96,8 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_clear_yes_is_a_yes() {
-        assert!(["y", "Y\n", " yes\n"].iter().all(|answer| is_yes(answer)));
-        assert!(!["", "\n", "n", "yep", "no"].iter().any(|answer| is_yes(answer)));
+    fn accepts_only_y_and_yes() {
+        assert!(["y", "Y\n", " yes\n"].iter().all(|reply| is_yes(reply)));
+        assert!(!["", "\n", "n", "yep", "no"].iter().any(|reply| is_yes(reply)));
     }
 }

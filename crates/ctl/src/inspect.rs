@@ -4,100 +4,102 @@ use anyhow::{Error, Result};
 use clap::Args;
 use serde_json::Value;
 
-use crate::document::Document;
-use crate::failure::join;
+use crate::error::join_errors;
 use crate::output;
-use crate::template::{Subject, Template};
+use crate::output_format::OutputFormat;
+use crate::template::{DataKind, Template};
 
 /// Flags for the form of whole objects.
 #[derive(Args, Clone, Debug, Default)]
-pub struct FormFlags {
+pub struct FormatFlags {
     /// "json" for one line, or a Go template such as "{{.ID}}"
     #[arg(short, long, value_name = "TEMPLATE")]
     format: Option<String>,
     /// Show one document, in this language
     #[arg(short, long, value_name = "LANGUAGE", conflicts_with = "format")]
-    output: Option<Document>,
+    output: Option<OutputFormat>,
 }
 
 /// The form that flags ask for.
-pub enum Form {
+pub enum InspectFormat {
     /// One document.
-    Document(Document),
+    Document(OutputFormat),
     /// JSON in one line.
-    Line,
+    JsonLine,
     /// A template for each object.
-    Each(Template),
+    Template(Template),
 }
 
-impl FormFlags {
+impl FormatFlags {
     /// The form, if one is asked for.
-    pub fn read(&self) -> Result<Option<Form>> {
+    pub fn parse(&self) -> Result<Option<InspectFormat>> {
         Ok(match (self.output, self.format.as_deref()) {
-            (Some(document), _) => Some(Form::Document(document)),
+            (Some(document), _) => Some(InspectFormat::Document(document)),
             (None, None | Some("")) => None,
-            (None, Some("json")) => Some(Form::Line),
-            (None, Some(source)) => Some(Form::Each(Template::parse(source, Subject::Object)?)),
+            (None, Some("json")) => Some(InspectFormat::JsonLine),
+            (None, Some(source)) => {
+                Some(InspectFormat::Template(Template::parse(source, DataKind::Object)?))
+            }
         })
     }
 }
 
-impl Form {
+impl InspectFormat {
     /// The text of one object that is all there is to show.
-    pub fn write(&self, object: &Value) -> Result<String> {
+    pub fn render(&self, object: &Value) -> Result<String> {
         match self {
-            Self::Document(document) => document.write(object),
-            Self::Line => Ok(format!("{object}\n")),
-            Self::Each(template) => Ok(template.render(object)? + "\n"),
+            Self::Document(document) => document.render(object),
+            Self::JsonLine => Ok(format!("{object}\n")),
+            Self::Template(template) => Ok(template.render(object)? + "\n"),
         }
     }
 
-    fn write_all(&self, found: &[Value]) -> Result<String> {
+    fn render_all(&self, objects: &[Value]) -> Result<String> {
         match self {
-            Self::Each(_) => found.iter().map(|object| self.write(object)).collect(),
-            _ => self.write(&Value::Array(found.to_vec())),
+            Self::Template(_) => objects.iter().map(|object| self.render(object)).collect(),
+            _ => self.render(&Value::Array(objects.to_vec())),
         }
     }
 }
 
 /// Flags for objects that have a readable page.
 #[derive(Args, Debug)]
-pub struct PageFlags {
+pub struct PrettyFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
     /// Show it for people
     #[arg(long, conflicts_with_all = ["format", "output"])]
     pretty: bool,
 }
 
-impl PageFlags {
+impl PrettyFlags {
     /// Prints the objects or their readable pages, then fails if some were not found.
     pub fn print<T>(
         &self,
-        found: &[T],
+        objects: &[T],
         errors: Vec<Error>,
-        object: impl Fn(&T) -> Value,
-        page: impl Fn(&T) -> String,
+        to_json: impl Fn(&T) -> Value,
+        to_pretty: impl Fn(&T) -> String,
     ) -> Result<()> {
         if self.pretty {
-            let pages: Vec<String> = found.iter().map(page).collect();
-            output::page(&pages.join("\n"))?;
-            return join(errors);
+            let sections: Vec<String> = objects.iter().map(to_pretty).collect();
+            output::multiline(&sections.join("\n"))?;
+            return join_errors(errors);
         }
-        let found: Vec<Value> = found.iter().map(object).collect();
-        print(&found, errors, &self.form)
+        let objects: Vec<Value> = objects.iter().map(to_json).collect();
+        print(&objects, errors, &self.format)
     }
 }
 
 /// The objects as text.
-fn render(found: &[Value], flags: &FormFlags) -> Result<String> {
-    flags.read()?.unwrap_or(Form::Document(Document::Json)).write_all(found)
+fn render(objects: &[Value], flags: &FormatFlags) -> Result<String> {
+    flags.parse()?.unwrap_or(InspectFormat::Document(OutputFormat::Json)).render_all(objects)
 }
 
 /// Prints the objects, then fails if some were not found.
-pub fn print(found: &[Value], errors: Vec<Error>, flags: &FormFlags) -> Result<()> {
-    output::raw(render(found, flags)?.as_bytes())?;
-    join(errors)
+pub fn print(objects: &[Value], errors: Vec<Error>, flags: &FormatFlags) -> Result<()> {
+    output::raw(render(objects, flags)?.as_bytes())?;
+    join_errors(errors)
 }
 
 #[cfg(test)]
@@ -107,15 +109,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_shown_as_one_document_or_by_template() {
-        let found = [json!({"ID": "x"}), json!({"ID": "y"})];
+    fn renders_document_or_template() {
+        let objects = [json!({"ID": "x"}), json!({"ID": "y"})];
         let show = |format: Option<&str>, output| {
-            render(&found, &FormFlags { format: format.map(str::to_owned), output }).unwrap()
+            render(&objects, &FormatFlags { format: format.map(str::to_owned), output }).unwrap()
         };
         assert!(show(None, None).starts_with("[\n    {\n        \"ID\": \"x\"\n    },\n"));
         assert_eq!(show(Some("{{.ID}}"), None), "x\ny\n");
         assert_eq!(show(Some("json"), None), "[{\"ID\":\"x\"},{\"ID\":\"y\"}]\n");
-        assert_eq!(show(None, Some(Document::Yaml)), "- ID: x\n- ID: \"y\"\n");
-        assert_eq!(render(&[], &FormFlags::default()).unwrap(), "[]\n");
+        assert_eq!(show(None, Some(OutputFormat::Yaml)), "- ID: x\n- ID: \"y\"\n");
+        assert_eq!(render(&[], &FormatFlags::default()).unwrap(), "[]\n");
     }
 }

@@ -72,22 +72,20 @@ struct NameFlag {
 
 impl NameFlag {
     /// Runs `work` on the lab, in a thread that may block.
-    async fn with<T: Send + 'static>(
+    async fn with_lab<T: Send + 'static>(
         self,
-        work: impl FnOnce(&Lab) -> Result<T> + Send + 'static,
+        f: impl FnOnce(&Lab) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        blocking(move || work(&Labs::default().open(&self.name)?)).await
+        blocking(move || f(&Labs::default().open(&self.name)?)).await
     }
 }
 
 /// Runs `work` in a thread that may block, as labs wait for namespaces and child processes.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await?
+async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(f).await?
 }
 
 /// Prints a step of the lab.
-fn tell(step: Step) {
-    output::note(step);
+fn print_step(step: Step) {
+    output::diagnostic(step);
 }

@@ -19,14 +19,14 @@ pub fn parse(flags: &[String]) -> Result<BTreeMap<String, String>> {
 }
 
 /// Labels as one text, as `.Labels` in a template: `a=1,b=2`.
-pub fn joined(labels: Option<&BTreeMap<String, String>>) -> String {
+pub fn join(labels: Option<&BTreeMap<String, String>>) -> String {
     let pairs: Vec<String> =
         labels.into_iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(",")
 }
 
 /// The same for labels in JSON.
-pub fn of_object(labels: &Value) -> String {
+pub fn join_json(labels: &Value) -> String {
     let pairs = labels.as_object().into_iter().flatten();
     let pairs = pairs.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()));
     pairs.collect::<Vec<_>>().join(",")
@@ -37,9 +37,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_alone_has_an_empty_value() {
+    fn bare_key_has_empty_value() {
         let labels = parse(&["a=1=2".into(), "b".into()]).unwrap();
-        assert_eq!(joined(Some(&labels)), "a=1=2,b=");
+        assert_eq!(join(Some(&labels)), "a=1=2,b=");
         assert!(parse(&["=x".into()]).is_err());
     }
 }

@@ -3,12 +3,12 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Map, Value};
-use swarm_api::text::on_one_line;
+use swarm_api::sanitize::escape_single_line;
 
-use crate::document::Document;
 use crate::output;
+use crate::output_format::OutputFormat;
 use crate::table::align;
-use crate::template::{Subject, Template};
+use crate::template::{DataKind, Template};
 
 /// Flags for the form of a list that has ids.
 #[derive(Args, Clone, Debug, Default)]
@@ -28,7 +28,7 @@ pub struct TableFlags {
     pub format: Option<String>,
     /// Show one document, in this language
     #[arg(short, long, value_name = "LANGUAGE", conflicts_with = "format")]
-    pub output: Option<Document>,
+    pub output: Option<OutputFormat>,
 }
 
 impl TableFlags {
@@ -65,12 +65,12 @@ impl Listing {
         match format {
             _ if flags.table.output.is_some() => self.document(flags),
             "table" | "" if flags.quiet => Ok(lines(self.keys().map(|key| text(&key)))),
-            "table" | "" => Ok(self.plain()),
-            "json" => Ok(lines(self.rows.iter().map(|row| shown(row).to_string()))),
+            "table" | "" => Ok(self.default_table()),
+            "json" => Ok(lines(self.rows.iter().map(|row| public_fields(row).to_string()))),
             _ => match format.strip_prefix("table ") {
                 Some(template) => self.table(template.trim()),
                 None => {
-                    let template = Template::parse(format, Subject::Row)?;
+                    let template = Template::parse(format, DataKind::Row)?;
                     let rows = self.rows.iter().map(|row| template.render(row));
                     Ok(lines(rows.collect::<Result<Vec<_>>>()?.into_iter()))
                 }
@@ -85,7 +85,7 @@ impl Listing {
 
     /// The rows as programs read them.
     pub fn values(&self) -> Vec<Value> {
-        self.rows.iter().map(shown).collect()
+        self.rows.iter().map(public_fields).collect()
     }
 
     fn keys(&self) -> impl Iterator<Item = Value> {
@@ -93,39 +93,41 @@ impl Listing {
     }
 
     fn document(&self, flags: &ListFlags) -> Result<String> {
-        let all = match flags.quiet {
+        let values = match flags.quiet {
             true => self.keys().collect(),
             false => self.values(),
         };
-        flags.table.output.unwrap_or(Document::Json).write(&Value::Array(all))
+        flags.table.output.unwrap_or(OutputFormat::Json).render(&Value::Array(values))
     }
 
     /// The table with its own columns.
-    fn plain(&self) -> String {
-        let joined = |cells: Vec<String>| cells.join("\t");
+    fn default_table(&self) -> String {
+        let join_cells = |cells: Vec<String>| cells.join("\t");
         let heading = self.columns.iter().map(|(heading, _)| (*heading).to_owned());
-        let mut lines = vec![joined(heading.collect())];
-        for row in self.rows.iter().map(cells) {
-            lines.push(joined(self.columns.iter().map(|(_, field)| text(&row[field])).collect()));
+        let mut lines = vec![join_cells(heading.collect())];
+        for row in self.rows.iter().map(escape_cells) {
+            lines.push(join_cells(
+                self.columns.iter().map(|(_, field)| text(&row[field])).collect(),
+            ));
         }
         align(&lines)
     }
 
     fn table(&self, template: &str) -> Result<String> {
-        let template = Template::parse(template, Subject::Row)?;
+        let template = Template::parse(template, DataKind::Row)?;
         let columns = self.columns;
-        let mut lines = vec![template.heading(|field| heading(columns, field))?];
+        let mut lines = vec![template.render_header(|field| heading(columns, field))?];
         for row in &self.rows {
-            lines.push(template.render(&cells(row))?);
+            lines.push(template.render(&escape_cells(row))?);
         }
         Ok(align(&lines))
     }
 }
 
 fn heading(columns: &[Column], field: &str) -> String {
-    let mut known = columns.iter();
-    let known = known.find(|(_, of)| of.trim_start_matches('_') == field);
-    known.map_or_else(|| field.to_uppercase(), |(heading, _)| (*heading).to_owned())
+    let mut columns = columns.iter();
+    let column = columns.find(|(_, name)| name.trim_start_matches('_') == field);
+    column.map_or_else(|| field.to_uppercase(), |(heading, _)| (*heading).to_owned())
 }
 
 fn lines(lines: impl Iterator<Item = String>) -> String {
@@ -133,7 +135,7 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
 }
 
 /// The row without what only tables show.
-fn shown(row: &Value) -> Value {
+fn public_fields(row: &Value) -> Value {
     let Value::Object(fields) = row else { return row.clone() };
     let fields = fields.iter().filter(|(name, _)| !name.starts_with('_'));
     Value::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect::<Map<_, _>>())
@@ -149,13 +151,13 @@ fn text(value: &Value) -> String {
 }
 
 /// Puts each text on one line, so that a name or message cannot look like another cell or row.
-fn cells(row: &Value) -> Value {
+fn escape_cells(row: &Value) -> Value {
     match row {
-        Value::String(text) => Value::String(on_one_line(text).into_owned()),
-        Value::Array(all) => Value::Array(all.iter().map(cells).collect()),
-        Value::Object(fields) => {
-            Value::Object(fields.iter().map(|(name, value)| (name.clone(), cells(value))).collect())
-        }
+        Value::String(text) => Value::String(escape_single_line(text).into_owned()),
+        Value::Array(items) => Value::Array(items.iter().map(escape_cells).collect()),
+        Value::Object(fields) => Value::Object(
+            fields.iter().map(|(name, value)| (name.clone(), escape_cells(value))).collect(),
+        ),
         other => other.clone(),
     }
 }
@@ -174,7 +176,7 @@ mod tests {
         }
     }
 
-    fn flags(quiet: bool, format: Option<&str>, output: Option<Document>) -> ListFlags {
+    fn flags(quiet: bool, format: Option<&str>, output: Option<OutputFormat>) -> ListFlags {
         ListFlags { quiet, table: TableFlags { format: format.map(str::to_owned), output } }
     }
 
@@ -183,12 +185,12 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_a_table_by_default() {
+    fn renders_table_by_default() {
         assert_eq!(show(false, None), "ID        NAME\na1 *      web\n");
     }
 
     #[test]
-    fn a_table_obeys_nothing_that_a_name_says_and_formats_are_exact() {
+    fn escapes_control_characters_only_in_tables() {
         let mut listing = listing();
         listing.rows[0]["Name"] = json!("\x1b[2Jweb\tx\ny");
         let show = |format: Option<&str>| listing.render(&flags(false, format, None)).unwrap();
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn quiet_json_and_templates_replace_the_table() {
+    fn renders_quiet_json_and_template_formats() {
         assert_eq!(show(true, None), "a1\n");
         assert_eq!(
             show(false, Some("json")),
@@ -212,8 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn a_document_has_all_rows_or_only_their_ids() {
-        let show = |quiet| listing().render(&flags(quiet, None, Some(Document::Yaml))).unwrap();
+    fn document_contains_rows_or_ids() {
+        let show = |quiet| listing().render(&flags(quiet, None, Some(OutputFormat::Yaml))).unwrap();
         assert_eq!(show(false), "- ID: a1\n  Labels: x=y\n  Name: web\n");
         assert_eq!(show(true), "- a1\n");
     }

@@ -4,6 +4,7 @@ mod connect;
 mod create;
 mod df;
 mod disconnect;
+mod in_use;
 mod inspect;
 mod ls;
 mod predefined;
@@ -11,7 +12,6 @@ mod prune;
 mod rm;
 mod rotate_keys;
 mod update;
-mod users;
 mod verify;
 
 use anyhow::Result;

@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use clap::Subcommand;
 use swarm_api::{GetNodeRequest, Node, NodeSpec, UpdateNodeRequest};
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::retry::Retry;
 
 pub use ls::manager_status;
@@ -63,29 +63,29 @@ async fn find(client: &Client, reference: &str) -> Result<Node> {
         "self" => client.info().await?.node_id,
         other => other.to_owned(),
     };
-    let answer = ask!(client, get_node, GetNodeRequest { node })?;
-    answer.node.with_context(|| format!("node {reference} not found"))
+    let response = call!(client, get_node, GetNodeRequest { node })?;
+    response.node.with_context(|| format!("node {reference} not found"))
 }
 
 /// Changes a node's spec, and tries again if it was changed in the meantime.
-pub async fn edit(
+pub async fn update_spec(
     client: &Client,
     reference: &str,
-    change: impl Fn(&mut NodeSpec) -> Result<()>,
+    modify: impl Fn(&mut NodeSpec) -> Result<()>,
 ) -> Result<Node> {
-    let mut retry = Retry::begin();
+    let mut retry = Retry::new();
     loop {
         let node = find(client, reference).await?;
         let mut spec = node.spec.clone().unwrap_or_default();
-        change(&mut spec)?;
+        modify(&mut spec)?;
         let request = UpdateNodeRequest {
             node_id: node.id.clone(),
             version: node.meta.as_ref().and_then(|m| m.version),
             spec: Some(spec),
         };
-        match ask!(client, update_node, request) {
-            Ok(answer) => return Ok(answer.node.unwrap_or(node)),
-            Err(error) => retry.next(error, format_args!("node {reference}")).await?,
+        match call!(client, update_node, request) {
+            Ok(response) => return Ok(response.node.unwrap_or(node)),
+            Err(error) => retry.backoff(error, format_args!("node {reference}")).await?,
         }
     }
 }

@@ -6,20 +6,20 @@
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
-use swarm_api::text::printable;
+use swarm_api::sanitize::escape_control;
 
 /// Prints one line of readable output.
 pub fn line(text: impl Display) -> io::Result<()> {
-    page(&format!("{text}\n"))
+    multiline(&format!("{text}\n"))
 }
 
 /// Prints lines of readable output.
-pub fn page(text: &str) -> io::Result<()> {
-    raw(printable(text).as_bytes())
+pub fn multiline(text: &str) -> io::Result<()> {
+    raw(escape_control(text).as_bytes())
 }
 
 /// Prints one line in a requested format, unchanged.
-pub fn exact(text: impl Display) -> io::Result<()> {
+pub fn verbatim(text: impl Display) -> io::Result<()> {
     raw(format!("{text}\n").as_bytes())
 }
 
@@ -31,12 +31,12 @@ pub fn raw(text: &[u8]) -> io::Result<()> {
 }
 
 /// Prints a message on stderr. Errors are ignored, because the message is not part of the result.
-pub fn note(text: impl Display) {
-    let _ = writeln!(io::stderr().lock(), "{}", printable(&text.to_string()));
+pub fn diagnostic(text: impl Display) {
+    let _ = writeln!(io::stderr().lock(), "{}", escape_control(&text.to_string()));
 }
 
 /// Whether colours can be seen on this stream, and the user has nothing against them (<https://no-color.org>).
-pub fn has_colours(stream: &impl IsTerminal) -> bool {
+pub fn supports_color(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 

@@ -3,10 +3,10 @@
 //!
 //! [`state`] decides, [`screen`] draws, and this module asks the manager.
 
-mod changes;
-mod pace;
+mod deadline;
 mod screen;
 mod state;
+mod watch;
 
 use std::time::Duration;
 
@@ -17,22 +17,22 @@ use swarm_api::{
 };
 use tokio::time::Instant;
 
-use crate::client::{Client, ask};
-use crate::failure::{interrupted, is_not_found, join};
+use crate::client::{Client, call};
+use crate::error::{interrupted, is_not_found, join_errors};
 use crate::output;
 
-use changes::Changes;
-use screen::{Screen, Shown};
-use state::{Course, Facts, Step, Verdict};
+use screen::{Screen, ServiceView};
+use state::{Observation, Progress, ProgressState, Status};
+use watch::ChangeWatcher;
 
 /// Failures of a slot after which the wait ends, because it will probably fail again.
 const MAX_FAILURES: usize = 3;
 /// Time without progress after which the wait ends. A download counts as progress.
-const PATIENCE: Duration = Duration::from_secs(300);
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A service to wait for.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Goal {
+pub struct WaitTarget {
     service_id: String,
     name: String,
     /// Whether the user asked for a rollback.
@@ -41,21 +41,21 @@ pub struct Goal {
     verify: bool,
 }
 
-impl Goal {
+impl WaitTarget {
     /// Waits until its tasks run as its spec says, and stay up.
     pub fn converge(service_id: &str, name: &str) -> Self {
         let (service_id, name) = (service_id.to_owned(), name.to_owned());
-        Goal { service_id, name, rolling_back: false, verify: true }
+        WaitTarget { service_id, name, rolling_back: false, verify: true }
     }
 
     /// Waits until its tasks run. Nothing was changed that could make them fail.
-    pub fn be_there(service_id: &str, name: &str) -> Self {
-        Goal { verify: false, ..Self::converge(service_id, name) }
+    pub fn running(service_id: &str, name: &str) -> Self {
+        WaitTarget { verify: false, ..Self::converge(service_id, name) }
     }
 
     /// Waits for a rollback that the user asked for.
     pub fn roll_back(service_id: &str, name: &str) -> Self {
-        Goal { rolling_back: true, ..Self::converge(service_id, name) }
+        WaitTarget { rolling_back: true, ..Self::converge(service_id, name) }
     }
 }
 
@@ -76,28 +76,28 @@ pub struct WaitOptions {
     /// Longest wait.
     timeout: Option<Duration>,
     /// Longest time without progress.
-    patience: Option<Duration>,
+    stall_timeout: Option<Duration>,
 }
 
 impl TimeoutFlag {
     /// The settings. With `quiet`, only errors are shown.
     pub fn options(self, quiet: bool) -> WaitOptions {
-        let patience = self.timeout.is_none().then_some(PATIENCE);
-        WaitOptions { quiet, timeout: self.timeout.filter(|most| !most.is_zero()), patience }
+        let stall_timeout = self.timeout.is_none().then_some(STALL_TIMEOUT);
+        WaitOptions { quiet, timeout: self.timeout.filter(|limit| !limit.is_zero()), stall_timeout }
     }
 }
 
 /// The state of one goal.
-struct Run {
-    goal: Goal,
-    course: Course,
-    step: Step,
+struct TrackedService {
+    target: WaitTarget,
+    tracker: ProgressState,
+    progress: Progress,
     /// Names of the services that it depends on and still waits for.
-    needs: Vec<String>,
+    dependencies: Vec<String>,
     /// The last known states of its tasks.
     tasks: Vec<TaskSummary>,
     /// Longest pause that its own settings cause.
-    pauses: Duration,
+    expected_delay: Duration,
 }
 
 /// Name, state and message of a task.
@@ -105,12 +105,12 @@ type TaskSummary = (String, TaskState, String);
 
 /// Waits for all `goals`, and fails with the reasons of those that are not reached. Ctrl-C ends only the wait, not the
 /// change.
-pub async fn wait(client: &Client, goals: Vec<Goal>, options: WaitOptions) -> Result<()> {
-    let first = goals.first().map(|g| g.service_id.clone()).unwrap_or_default();
+pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
+    let first = targets.first().map(|g| g.service_id.clone()).unwrap_or_default();
     let result = tokio::select! {
-        result = follow(client, goals, options) => result,
+        result = track(client, targets, options) => result,
         _ = tokio::signal::ctrl_c() => {
-            output::note(format_args!(
+            output::diagnostic(format_args!(
                 "Operation continuing in background.\nUse `swarmctl service ps {first}` to \
                  check progress."
             ));
@@ -120,100 +120,115 @@ pub async fn wait(client: &Client, goals: Vec<Goal>, options: WaitOptions) -> Re
     result
 }
 
-async fn follow(client: &Client, goals: Vec<Goal>, options: WaitOptions) -> Result<()> {
-    let client = &client.following(options.timeout);
+async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
+    let client = &client.with_leader_wait(options.timeout);
     let started = Instant::now();
-    let mut screen = Screen::new(options.quiet, goals.len() == 1);
-    let ids: Vec<String> = goals.iter().map(|g| g.service_id.clone()).collect();
-    let mut changes = Changes::new(client.clone(), ids);
-    let mut runs: Vec<Run> = goals
+    let mut screen = Screen::new(options.quiet, targets.len() == 1);
+    let ids: Vec<String> = targets.iter().map(|g| g.service_id.clone()).collect();
+    let mut watcher = ChangeWatcher::new(client.clone(), ids);
+    let mut tracked: Vec<TrackedService> = targets
         .into_iter()
-        .map(|goal| Run {
-            course: Course::new(goal.rolling_back, goal.verify, Some(MAX_FAILURES)),
-            goal,
-            step: Step::default(),
-            needs: Vec::new(),
+        .map(|target| TrackedService {
+            tracker: ProgressState::new(target.rolling_back, target.verify, Some(MAX_FAILURES)),
+            target,
+            progress: Progress::default(),
+            dependencies: Vec::new(),
             tasks: Vec::new(),
-            pauses: Duration::ZERO,
+            expected_delay: Duration::ZERO,
         })
         .collect();
-    let mut moved = started;
+    let mut last_progress = started;
     loop {
         // The subscription starts before reading, so that no change is missed.
-        changes.subscribe().await;
-        let looked = look(client, &mut runs, started.elapsed()).await;
-        if looked.context("it goes on in the background, but cannot be followed")? {
-            moved = Instant::now();
+        watcher.subscribe().await;
+        let progressed = refresh(client, &mut tracked, started.elapsed()).await;
+        if progressed.context("it goes on in the background, but cannot be followed")? {
+            last_progress = Instant::now();
         }
-        give_up_dependents(&mut runs);
-        let shown: Vec<Shown<'_>> =
-            runs.iter().map(|r| Shown { name: &r.goal.name, step: &r.step }).collect();
-        screen.show(&shown)?;
-        if runs.iter().all(|r| r.step.verdict.is_final()) {
+        fail_dependents(&mut tracked);
+        let views: Vec<ServiceView<'_>> = tracked
+            .iter()
+            .map(|r| ServiceView { name: &r.target.name, progress: &r.progress })
+            .collect();
+        screen.render(&views)?;
+        if tracked.iter().all(|r| r.progress.status.is_final()) {
             break;
         }
-        if options.timeout.is_some_and(|most| started.elapsed() >= most) {
-            let after = swarm_api::duration::format(options.timeout.unwrap_or_default());
-            return Err(timed_out(&runs, &format!("not converged after {after}")));
+        if options.timeout.is_some_and(|limit| started.elapsed() >= limit) {
+            let limit = swarm_api::duration::format(options.timeout.unwrap_or_default());
+            return Err(timeout_error(&tracked, &format!("not converged after {limit}")));
         }
-        let pauses = runs.iter().map(|r| r.pauses).max().unwrap_or_default();
-        if options.patience.is_some_and(|most| moved.elapsed() >= most.saturating_add(pauses)) {
-            let since = swarm_api::duration::format(PATIENCE.saturating_add(pauses));
-            return Err(timed_out(
-                &runs,
-                &format!("not converged, and nothing has moved for {since}"),
+        let expected_delay = tracked.iter().map(|r| r.expected_delay).max().unwrap_or_default();
+        if options
+            .stall_timeout
+            .is_some_and(|limit| last_progress.elapsed() >= limit.saturating_add(expected_delay))
+        {
+            let limit = swarm_api::duration::format(STALL_TIMEOUT.saturating_add(expected_delay));
+            return Err(timeout_error(
+                &tracked,
+                &format!("not converged, and nothing has moved for {limit}"),
             ));
         }
         let stabilizing =
-            runs.iter().any(|r| matches!(r.step.verdict, Verdict::Stabilizing { .. }));
-        changes.next(stabilizing).await;
+            tracked.iter().any(|r| matches!(r.progress.status, Status::Stabilizing { .. }));
+        watcher.next(stabilizing).await;
     }
-    finish(&runs, options.quiet)
+    finish(&tracked, options.quiet)
 }
 
 /// Reads the services and tasks of all open goals. Returns whether there was any progress.
-async fn look(client: &Client, runs: &mut [Run], now: Duration) -> Result<bool> {
-    let mut moved = false;
-    let open: Vec<String> = runs
+async fn refresh(
+    client: &Client,
+    tracked: &mut [TrackedService],
+    elapsed: Duration,
+) -> Result<bool> {
+    let mut progressed = false;
+    let pending_ids: Vec<String> = tracked
         .iter()
-        .filter(|r| !r.step.verdict.is_final())
-        .map(|r| r.goal.service_id.clone())
+        .filter(|r| !r.progress.status.is_final())
+        .map(|r| r.target.service_id.clone())
         .collect();
-    let tasks = tasks_of(client, open.clone()).await?;
-    for run in runs.iter_mut().filter(|r| open.contains(&r.goal.service_id)) {
-        let own: Vec<&Task> =
-            tasks.iter().filter(|t| t.service_id == run.goal.service_id).collect();
-        let request = GetServiceRequest { service: run.goal.service_id.clone() };
-        run.step = match ask!(client, get_service, request) {
+    let tasks = list_current_tasks(client, pending_ids.clone()).await?;
+    for entry in tracked.iter_mut().filter(|r| pending_ids.contains(&r.target.service_id)) {
+        let service_tasks: Vec<&Task> =
+            tasks.iter().filter(|t| t.service_id == entry.target.service_id).collect();
+        let request = GetServiceRequest { service: entry.target.service_id.clone() };
+        entry.progress = match call!(client, get_service, request) {
             Ok(GetServiceResponse { service: Some(service), counts }) => {
                 let counts = counts.unwrap_or_default();
                 // The failure that has paused an update may be newer than the list.
-                let newer = match service.is_update_paused() {
-                    true => tasks_of(client, vec![service.id.clone()]).await?,
+                let refreshed = match service.is_update_paused() {
+                    true => list_current_tasks(client, vec![service.id.clone()]).await?,
                     false => Vec::new(),
                 };
-                let own = if newer.is_empty() { own } else { newer.iter().collect() };
-                run.needs = needs(&service);
-                run.pauses = pace::pauses(&service);
-                let tasks = own.iter().map(|task| summary(task)).collect();
-                moved |= run.tasks != tasks || pace::is_at_work(&service, &own);
-                run.tasks = tasks;
-                run.course.advance(&Facts { service: &service, counts, tasks: &own, now })
+                let service_tasks =
+                    if refreshed.is_empty() { service_tasks } else { refreshed.iter().collect() };
+                entry.dependencies = pending_dependencies(&service);
+                entry.expected_delay = deadline::max_expected_delay(&service);
+                let tasks = service_tasks.iter().map(|task| summary(task)).collect();
+                progressed |= entry.tasks != tasks || deadline::is_busy(&service, &service_tasks);
+                entry.tasks = tasks;
+                entry.tracker.advance(&Observation {
+                    service: &service,
+                    counts,
+                    tasks: &service_tasks,
+                    elapsed,
+                })
             }
             Ok(_) => bail!("the manager sent no service object"),
-            Err(error) if is_not_found(&error) => Step {
-                verdict: Verdict::Failed("the service was removed meanwhile".into()),
-                ..Step::default()
+            Err(error) if is_not_found(&error) => Progress {
+                status: Status::Failed("the service was removed meanwhile".into()),
+                ..Progress::default()
             },
             Err(error) => return Err(error),
         };
     }
-    Ok(moved)
+    Ok(progressed)
 }
 
-async fn tasks_of(client: &Client, service_ids: Vec<String>) -> Result<Vec<Task>> {
+async fn list_current_tasks(client: &Client, service_ids: Vec<String>) -> Result<Vec<Task>> {
     let request = ListTasksRequest { service_ids, up_to_date: true, ..Default::default() };
-    Ok(ask!(client, list_tasks, request)?.tasks)
+    Ok(call!(client, list_tasks, request)?.tasks)
 }
 
 fn summary(task: &Task) -> TaskSummary {
@@ -222,9 +237,9 @@ fn summary(task: &Task) -> TaskSummary {
 }
 
 /// Names of the services that this one waits for at its start or before an update.
-fn needs(service: &Service) -> Vec<String> {
+fn pending_dependencies(service: &Service) -> Vec<String> {
     let depends_on = service.spec.as_ref().map_or(&[][..], |s| &s.depends_on);
-    if service.released_version == Some(service.spec_version) {
+    if service.dependencies_met_version == Some(service.spec_version) {
         Vec::new()
     } else {
         depends_on.iter().map(|d| d.service.clone()).collect()
@@ -232,48 +247,53 @@ fn needs(service: &Service) -> Vec<String> {
 }
 
 /// Gives up services that depend on one that failed.
-fn give_up_dependents(runs: &mut [Run]) {
-    let failed: Vec<String> = runs
+fn fail_dependents(tracked: &mut [TrackedService]) {
+    let failed: Vec<String> = tracked
         .iter()
-        .filter(|r| matches!(r.step.verdict, Verdict::Failed(_)))
-        .map(|r| r.goal.name.clone())
+        .filter(|r| matches!(r.progress.status, Status::Failed(_)))
+        .map(|r| r.target.name.clone())
         .collect();
-    for run in runs.iter_mut().filter(|r| !r.step.verdict.is_final()) {
-        if let Some(name) = run.needs.iter().find(|name| failed.contains(name)) {
-            run.step.verdict = Verdict::Failed(format!("waits for {name}, which failed"));
+    for entry in tracked.iter_mut().filter(|r| !r.progress.status.is_final()) {
+        if let Some(name) = entry.dependencies.iter().find(|name| failed.contains(name)) {
+            entry.progress.status = Status::Failed(format!("waits for {name}, which failed"));
         }
     }
 }
 
-fn timed_out(runs: &[Run], what: &str) -> anyhow::Error {
+fn timeout_error(tracked: &[TrackedService], summary: &str) -> anyhow::Error {
     let mut errors = Vec::new();
-    for run in runs {
-        let name = &run.goal.name;
-        match &run.step.verdict {
-            Verdict::Done => {}
-            Verdict::Failed(why) => errors.push(format!("{name}: {why}")),
-            Verdict::Working | Verdict::Stabilizing { .. } => {
-                let reasons = run.step.reasons();
-                let (done, wanted) = run.step.overall;
-                errors.push(format!("{name}: {done} out of {wanted} tasks run{reasons}"));
+    for entry in tracked {
+        let name = &entry.target.name;
+        match &entry.progress.status {
+            Status::Done => {}
+            Status::Failed(reason) => errors.push(format!("{name}: {reason}")),
+            Status::InProgress | Status::Stabilizing { .. } => {
+                let reasons = entry.progress.reasons();
+                let (done, desired) = entry.progress.overall;
+                errors.push(format!("{name}: {done} out of {desired} tasks run{reasons}"));
             }
         }
     }
-    anyhow!("{what}; it goes on in the background:\n{}", errors.join("\n"))
+    anyhow!("{summary}; it goes on in the background:\n{}", errors.join("\n"))
 }
 
-fn finish(runs: &[Run], quiet: bool) -> Result<()> {
+fn finish(tracked: &[TrackedService], quiet: bool) -> Result<()> {
     let mut errors = Vec::new();
-    for run in runs {
-        match &run.step.verdict {
-            Verdict::Failed(why) if runs.len() == 1 => errors.push(anyhow!("{why}")),
-            Verdict::Failed(why) => errors.push(anyhow!("{}: {why}", run.goal.name)),
-            _ if runs.len() == 1 && !quiet && run.step.is_job => output::line("job complete")?,
-            _ if runs.len() == 1 && !quiet => {
-                output::line(format_args!("verify: Service {} converged", run.goal.service_id))?;
+    for entry in tracked {
+        match &entry.progress.status {
+            Status::Failed(reason) if tracked.len() == 1 => errors.push(anyhow!("{reason}")),
+            Status::Failed(reason) => errors.push(anyhow!("{}: {reason}", entry.target.name)),
+            _ if tracked.len() == 1 && !quiet && entry.progress.is_job => {
+                output::line("job complete")?
+            }
+            _ if tracked.len() == 1 && !quiet => {
+                output::line(format_args!(
+                    "verify: Service {} converged",
+                    entry.target.service_id
+                ))?;
             }
             _ => {}
         }
     }
-    join(errors)
+    join_errors(errors)
 }

@@ -1,83 +1,39 @@
-//! Logins at registries: the commands, and the credentials that other commands send with the name of an image. And where the
-//! cluster's own registry is.
+//! Commands on the registry that the cluster runs for itself.
 
-mod credentials;
-mod login;
-mod logout;
-pub mod own;
+mod build_image;
+mod create;
+mod inspect;
+mod ls;
+mod rm;
 
-use anyhow::{Context, Result};
-use swarm_api::RegistryAuth;
-use swarm_api::image::ImageRef;
+use anyhow::Result;
+use clap::Subcommand;
 
-pub use login::LoginFlags;
-pub use logout::LogoutFlags;
+use crate::client::Client;
 
-use self::credentials::Credentials;
-use crate::output;
-
-pub use own::Place;
-
-/// Docker Hub, as images name it.
-const DOCKER_HUB: &str = "docker.io";
-/// Other names of Docker Hub that people log in to.
-const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "hub.docker.com"];
-
-/// The credentials that this user has for the registry of `image`.
-pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
-    let registry = ImageRef::parse(image)?.domain;
-    blocking(move || Credentials::open()?.get(&registry)).await
+/// Commands on the cluster's own registry.
+#[derive(Subcommand, Debug)]
+pub enum RegistryCommand {
+    /// Run a registry that managers push to and all tasks can use
+    Create(create::CreateFlags),
+    /// Show its names, its certificate and its login, for machines that are no nodes
+    Inspect(inspect::InspectFlags),
+    /// Show the registry
+    #[command(alias = "list")]
+    Ls(ls::LsFlags),
+    /// Remove the registry; the volume with its images stays
+    #[command(alias = "remove")]
+    Rm(rm::RmFlags),
 }
 
-/// Like [`auth_for`], for images that may be public: a problem with the credentials is only a warning.
-pub async fn auth_if_any(image: &str) -> Option<RegistryAuth> {
-    // Whoever is asked for the image says what is wrong with its name.
-    ImageRef::parse(image).ok()?;
-    auth_for(image).await.unwrap_or_else(|error| {
-        output::note(format_args!("warning: going on without a login: {error:#}"));
-        None
-    })
-}
-
-/// The host of a registry, as images name it, from the address that a user gave to `login`.
-fn host_of(server: &str) -> Result<String> {
-    let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
-    let host = rest.split('/').next().unwrap_or_default();
-    if host.is_empty() || DOCKER_HUB_HOSTS.contains(&host) {
-        return Ok(DOCKER_HUB.to_owned());
-    }
-    // Any image name will do, because only its host is used.
-    let image = ImageRef::parse(&format!("{host}/image")).ok().filter(|image| image.domain == host);
-    let image =
-        image.with_context(|| format!("invalid registry \"{server}\": want HOST[:PORT]"))?;
-    Ok(image.domain)
-}
-
-/// Reads files and runs programs in a thread that may block.
-pub async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_registry_is_known_by_its_host_however_it_is_written() {
-        for (server, host) in [
-            ("r.example:5000", "r.example:5000"),
-            ("https://r.example/v2/", "r.example"),
-            ("localhost:5000", "localhost:5000"),
-            ("https://index.docker.io/v1/", "docker.io"),
-            ("docker.io", "docker.io"),
-        ] {
-            assert_eq!(host_of(server).unwrap(), host, "{server}");
-        }
-        for wrong in ["a b", "user@r.example", "r.example:port", "team"] {
-            let error = host_of(wrong).unwrap_err().to_string();
-            assert!(error.starts_with("invalid registry"), "{error}");
+impl RegistryCommand {
+    /// Runs it.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Self::Create(flags) => flags.run(client).await,
+            Self::Inspect(flags) => flags.run(client).await,
+            Self::Ls(flags) => flags.run(client).await,
+            Self::Rm(flags) => flags.run(client).await,
         }
     }
 }

@@ -7,38 +7,38 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow};
 use tokio::time::{Instant, sleep};
 
-use crate::failure::is_stale;
+use crate::error::is_stale;
 
 /// Longest time for the attempts, enough for dozens of concurrent writers.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each pause between two attempts is longer than the one before by this.
-const STEP: Duration = Duration::from_millis(10);
+const BACKOFF_STEP: Duration = Duration::from_millis(10);
 /// Longest pause, ten times what a manager needs for a change.
-const LONGEST: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The attempts at one change.
 pub struct Retry {
-    began: Instant,
-    pause: Duration,
+    started: Instant,
+    delay: Duration,
 }
 
 impl Retry {
     /// Begins before the first attempt.
-    pub fn begin() -> Self {
-        Retry { began: Instant::now(), pause: Duration::ZERO }
+    pub fn new() -> Self {
+        Retry { started: Instant::now(), delay: Duration::ZERO }
     }
 
     /// Waits before another attempt after `error`, or returns why there is none. `what` names the object, such as `service
     /// web`.
-    pub async fn next(&mut self, error: Error, what: impl Display) -> Result<()> {
+    pub async fn backoff(&mut self, error: Error, object: impl Display) -> Result<()> {
         if !is_stale(&error) {
             return Err(error);
         }
-        if self.began.elapsed() >= PATIENCE {
-            return Err(anyhow!("others keep changing {what}: run the command again"));
+        if self.started.elapsed() >= RETRY_TIMEOUT {
+            return Err(anyhow!("others keep changing {object}: run the command again"));
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause + STEP).min(LONGEST);
+        sleep(self.delay).await;
+        self.delay = (self.delay + BACKOFF_STEP).min(MAX_BACKOFF);
         Ok(())
     }
 }
@@ -48,29 +48,29 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::failure::Refused;
+    use crate::error::DaemonError;
 
-    fn refused(code: Code) -> Error {
-        Refused { code, message: "based on version 27, now at version 28".into() }.into()
+    fn rpc_error(code: Code) -> Error {
+        DaemonError { code, message: "based on version 27, now at version 28".into() }.into()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_is_overtaken_tries_again_for_a_while_and_then_says_what_others_change() {
-        let mut retry = Retry::begin();
+    async fn retries_version_conflicts_until_timeout() {
+        let mut retry = Retry::new();
         let mut attempts = 0;
-        let said = loop {
-            match retry.next(refused(Code::Aborted), "service web").await {
+        let message = loop {
+            match retry.backoff(rpc_error(Code::Aborted), "service web").await {
                 Ok(()) => attempts += 1,
                 Err(error) => break error.to_string(),
             }
         };
         assert!(attempts > 100, "{attempts}");
-        assert_eq!(said, "others keep changing service web: run the command again");
+        assert_eq!(message, "others keep changing service web: run the command again");
     }
 
     #[tokio::test]
-    async fn another_refusal_is_final() {
-        let refusal = Retry::begin().next(refused(Code::NotFound), "service web").await;
-        assert!(crate::failure::is_not_found(&refusal.unwrap_err()));
+    async fn does_not_retry_other_errors() {
+        let result = Retry::new().backoff(rpc_error(Code::NotFound), "service web").await;
+        assert!(crate::error::is_not_found(&result.unwrap_err()));
     }
 }

@@ -18,11 +18,11 @@ use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use swarm_api::{GetServiceRequest, RegistryAuth, Service, ServiceSpec, UpdateServiceRequest};
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::output;
 use crate::retry::Retry;
 
-pub use flags::lists::{environment, environment_file};
+pub use flags::lists::{parse_env, read_env_file};
 pub use flags::set_replicas;
 pub use logs::LogsFlags;
 pub use ls::{FILTERS, print as list};
@@ -76,20 +76,20 @@ impl ServiceCommand {
 }
 
 /// What `service create` with these words would make.
-pub fn spec_of(words: &[&str]) -> Result<ServiceSpec> {
+pub fn spec_from_args(args: &[&str]) -> Result<ServiceSpec> {
     #[derive(Parser)]
-    struct Line {
+    struct CreateCli {
         #[command(flatten)]
         flags: create::CreateFlags,
     }
-    let words = std::iter::once(&"create").chain(words);
-    Line::try_parse_from(words)?.flags.spec()
+    let args = std::iter::once(&"create").chain(args);
+    CreateCli::try_parse_from(args)?.flags.spec()
 }
 
 /// The service that `reference` names.
 pub async fn find(client: &Client, reference: &str) -> Result<Service> {
-    let answer = ask!(client, get_service, GetServiceRequest { service: reference.to_owned() })?;
-    answer.service.with_context(|| format!("service {reference} not found"))
+    let response = call!(client, get_service, GetServiceRequest { service: reference.to_owned() })?;
+    response.service.with_context(|| format!("service {reference} not found"))
 }
 
 /// Whether it is a scheduled job, which is not waited for.
@@ -98,7 +98,7 @@ pub fn is_scheduled(service: &Service) -> bool {
 }
 
 /// A changed service, and the manager's warnings.
-pub struct Edited {
+pub struct UpdateResult {
     /// The service after the change.
     pub service: Service,
     /// The manager's warnings.
@@ -110,7 +110,7 @@ pub async fn edit(
     client: &Client,
     reference: &str,
     change: impl Fn(&mut ServiceSpec) -> Result<()>,
-) -> Result<Edited> {
+) -> Result<UpdateResult> {
     edit_with_auth(client, reference, None, change).await
 }
 
@@ -120,23 +120,23 @@ pub async fn edit_with_auth(
     reference: &str,
     registry_auth: Option<RegistryAuth>,
     change: impl Fn(&mut ServiceSpec) -> Result<()>,
-) -> Result<Edited> {
-    let mut retry = Retry::begin();
+) -> Result<UpdateResult> {
+    let mut retry = Retry::new();
     loop {
-        let (service, mut request) = edited(client, reference, &change).await?;
+        let (service, mut request) = prepare_update(client, reference, &change).await?;
         request.registry_auth.clone_from(&registry_auth);
-        match ask!(client, update_service, request) {
-            Ok(answer) => {
-                let service = answer.service.unwrap_or(service);
-                return Ok(Edited { service, warnings: answer.warnings });
+        match call!(client, update_service, request) {
+            Ok(response) => {
+                let service = response.service.unwrap_or(service);
+                return Ok(UpdateResult { service, warnings: response.warnings });
             }
-            Err(error) => retry.next(error, format_args!("service {reference}")).await?,
+            Err(error) => retry.backoff(error, format_args!("service {reference}")).await?,
         }
     }
 }
 
 /// The service, and the request that changes its spec.
-async fn edited(
+async fn prepare_update(
     client: &Client,
     reference: &str,
     change: impl Fn(&mut ServiceSpec) -> Result<()>,
@@ -154,16 +154,16 @@ async fn edited(
 }
 
 /// Prints the manager's warnings.
-pub fn say_warnings(warnings: &[String]) {
+pub fn print_warnings(warnings: &[String]) {
     for warning in warnings {
-        output::note(warning);
+        output::diagnostic(warning);
     }
 }
 
 /// Splits a command line as a shell would.
-fn words(flag: &str, text: &str) -> Result<Vec<String>> {
+fn split_command(flag: &str, text: &str) -> Result<Vec<String>> {
     match shlex::split(text) {
-        Some(words) => Ok(words),
+        Some(args) => Ok(args),
         None => bail!("{flag}: unbalanced quotes in {text}"),
     }
 }

@@ -1,15 +1,15 @@
 //! Commands on stacks. A stack consists of the services, networks, secrets and configs that have its label.
 
 mod build;
-mod changes;
 mod config;
 mod deploy;
+mod gc;
 mod logs;
 mod ls;
-mod obsolete;
 mod plan;
 mod ps;
 mod quota;
+mod requests;
 mod rm;
 mod rotate;
 mod services;
@@ -25,10 +25,10 @@ use swarm_api::object::Stored;
 use swarm_api::{Filters, ListServicesRequest, Service};
 use swarm_compose::{NAMESPACE_LABEL, Source};
 
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::input;
-use crate::service::say_warnings;
+use crate::service::print_warnings;
 
 /// Commands on stacks.
 #[derive(Subcommand, Debug)]
@@ -71,48 +71,48 @@ impl StackCommand {
     }
 }
 
-fn check_name(stack: &str) -> Result<()> {
-    let bad = stack.trim().is_empty() || stack.contains(['\'', '"']);
-    if bad || swarm_api::name::service(stack).is_err() {
+fn validate_name(stack: &str) -> Result<()> {
+    let invalid = stack.trim().is_empty() || stack.contains(['\'', '"']);
+    if invalid || swarm_api::name::validate_service(stack).is_err() {
         bail!("invalid stack name: \"{stack}\"");
     }
     Ok(())
 }
 
 /// The filter for objects of a stack.
-fn members(stack: &str) -> Option<Filters> {
+fn stack_filter(stack: &str) -> Option<Filters> {
     let labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())]);
     Some(Filters { labels, ..Filters::default() })
 }
 
 /// The stack that an object belongs to.
-fn stack_of<T: Stored>(object: &T) -> Option<&str> {
+fn stack_name<T: Stored>(object: &T) -> Option<&str> {
     object.labels()?.get(NAMESPACE_LABEL).map(String::as_str)
 }
 
 /// The services of a stack.
-async fn services_of(client: &Client, stack: &str) -> Result<Vec<Service>> {
+async fn list_stack_services(client: &Client, stack: &str) -> Result<Vec<Service>> {
     let request = ListServicesRequest {
-        filters: members(stack),
-        without_history: true,
+        filters: stack_filter(stack),
+        omit_history: true,
         ..ListServicesRequest::default()
     };
-    let mut services = ask!(client, list_services, request)?.services;
-    services.retain(|s| stack_of(s) == Some(stack));
+    let mut services = call!(client, list_services, request)?.services;
+    services.retain(|s| stack_name(s) == Some(stack));
     Ok(services)
 }
 
 /// Prints the warnings about compose files, or fails because of them if `strict`.
 fn report_warnings(warnings: &[String], strict: bool) -> Result<()> {
     if strict {
-        return join(warnings.iter().map(|warning| anyhow!("{warning}")).collect());
+        return join_errors(warnings.iter().map(|warning| anyhow!("{warning}")).collect());
     }
-    say_warnings(warnings);
+    print_warnings(warnings);
     Ok(())
 }
 
 /// Reads the names of compose files; `-` and `<(command)` are read as stdin.
-async fn sources(files: &[String]) -> Result<Vec<Source>> {
+async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for file in files {
         sources.push(match file.as_str() {

@@ -22,7 +22,7 @@ pub struct NodeFlag {
 impl NodeFlag {
     /// Its engine.
     pub fn engine(&self, client: &Client) -> Engine {
-        Engine::of(client, self.node.as_deref())
+        Engine::new(client, self.node.as_deref())
     }
 }
 

@@ -17,10 +17,10 @@ pub fn align(lines: &[String]) -> String {
             widths[i] = widths[i].max(cell.chars().count() + PADDING);
         }
     }
-    rows.iter().map(|row| line(row, &widths)).collect()
+    rows.iter().map(|row| format_row(row, &widths)).collect()
 }
 
-fn line(row: &[&str], widths: &[usize]) -> String {
+fn format_row(row: &[&str], widths: &[usize]) -> String {
     let mut out = String::new();
     for (i, cell) in row.iter().enumerate() {
         out.push_str(cell);
@@ -38,14 +38,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_ten_wide_or_three_more_than_their_widest_cell() {
+    fn aligns_columns_with_minimum_width_and_padding() {
         let lines = ["ID\tNAME\tX", "1\tlonger-than-ten\ty"].map(String::from);
         let expected = "ID        NAME              X\n1         longer-than-ten   y\n";
         assert_eq!(align(&lines), expected);
     }
 
     #[test]
-    fn no_lines_make_no_text() {
+    fn empty_input_produces_empty_output() {
         assert_eq!(align(&[]), "");
     }
 }

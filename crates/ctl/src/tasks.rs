@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 use swarm_api::{ListNodesRequest, ListTasksRequest, Node, Task};
 
 use crate::age::ago;
-use crate::client::{Client, ask};
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::client::{Client, call};
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
-use swarm_docker_json::spec::said;
-use swarm_docker_json::task::{parse_state, state};
-use swarm_docker_json::words::host_ports;
+use crate::natural_sort::natural_cmp;
+use swarm_docker_types::display::host_ports;
+use swarm_docker_types::spec::userns_mode;
+use swarm_docker_types::task::{parse_state, state};
 
-pub use swarm_docker_json::words::{capital, reason, waiting_reason, without_digest};
+pub use swarm_docker_types::display::{capitalize, reason, waiting_reason, without_digest};
 
 /// Characters of an error that fit in the table.
 const ERROR_WIDTH: usize = 30;
@@ -34,8 +34,13 @@ const COLUMNS: &[Column] = &[
     ("PORTS", "Ports"),
 ];
 
-const FILTERS: Keys =
-    Keys(&[("desired-state", STATES), ("id", &[]), ("label", &[]), ("name", &[]), ("node", &[])]);
+const FILTERS: FilterKeys = FilterKeys(&[
+    ("desired-state", STATES),
+    ("id", &[]),
+    ("label", &[]),
+    ("name", &[]),
+    ("node", &[]),
+]);
 /// States that tasks can be meant to have, and come to.
 const STATES: &[&str] = &[
     "new",
@@ -71,18 +76,23 @@ pub struct TaskFlags {
 }
 
 /// Shows the tasks that `request` finds.
-pub async fn show(client: &Client, flags: &TaskFlags, request: ListTasksRequest) -> Result<()> {
+pub async fn print_tasks(
+    client: &Client,
+    flags: &TaskFlags,
+    request: ListTasksRequest,
+) -> Result<()> {
     let filters = FilterSet::from(flags.filter.as_slice());
-    let tasks = ask!(client, list_tasks, request)?.tasks;
-    let nodes = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
+    let tasks = call!(client, list_tasks, request)?.tasks;
+    let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let node_id = if filters.values("node").iter().any(|n| n == "self") {
         client.info().await?.node_id
     } else {
         String::new()
     };
-    let view = View { flags, hosts: hostnames(&nodes), own: node_id, now: SystemTime::now() };
-    let kept = tasks.into_iter().filter(|task| view.keeps(task, &filters)).collect();
-    Listing { columns: COLUMNS, rows: view.rows(kept), key: "ID" }.print(&flags.list)
+    let table =
+        TaskTable { flags, hosts: hostnames(&nodes), self_id: node_id, now: SystemTime::now() };
+    let matching = tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
+    Listing { columns: COLUMNS, rows: table.rows(matching), key: "ID" }.print(&flags.list)
 }
 
 /// Hostnames by node id.
@@ -90,14 +100,14 @@ pub fn hostnames(nodes: &[Node]) -> BTreeMap<String, String> {
     nodes.iter().map(|n| (n.id.clone(), n.hostname().to_owned())).collect()
 }
 
-struct View<'a> {
+struct TaskTable<'a> {
     flags: &'a TaskFlags,
     hosts: BTreeMap<String, String>,
-    own: String,
+    self_id: String,
     now: SystemTime,
 }
 
-impl View<'_> {
+impl TaskTable<'_> {
     fn host<'a>(&'a self, id: &'a str) -> &'a str {
         if self.flags.no_resolve { id } else { self.hosts.get(id).map_or(id, String::as_str) }
     }
@@ -107,67 +117,71 @@ impl View<'_> {
         task.slot_name()
     }
 
-    fn keeps(&self, task: &Task, filters: &FilterSet) -> bool {
+    fn matches_filters(&self, task: &Task, filters: &FilterSet) -> bool {
         let labels = task.service_annotations.as_ref().map(|a| &a.labels);
         let host = self.hosts.get(&task.node_id).map_or("", String::as_str);
         filters.allows("id", |id| task.id.starts_with(id))
             && filters.allows("name", |n| self.name(task).starts_with(n))
             && filters.allows("desired-state", |s| parse_state(s) == Some(task.desired_state()))
             && filters.allows("node", |n| {
-                n == host || task.node_id.starts_with(n) || n == "self" && task.node_id == self.own
+                n == host
+                    || task.node_id.starts_with(n)
+                    || n == "self" && task.node_id == self.self_id
             })
             && filters.labels_match("label", labels)
     }
 
     /// Rows ordered by name, newest first. Older tasks of a slot are marked.
     fn rows(&self, mut tasks: Vec<Task>) -> Vec<Value> {
-        tasks.sort_by(|a, b| natural(&self.name(a), &self.name(b)).then_with(|| newest(a, b)));
+        tasks.sort_by(|a, b| {
+            natural_cmp(&self.name(a), &self.name(b)).then_with(|| newest_first(a, b))
+        });
         let mut seen = BTreeSet::new();
         tasks
             .iter()
             .map(|task| {
                 let name = self.name(task);
-                let first = seen.insert(name.clone());
-                self.row(task, &name, first)
+                let is_newest = seen.insert(name.clone());
+                self.row(task, &name, is_newest)
             })
             .collect()
     }
 
-    fn row(&self, task: &Task, name: &str, first: bool) -> Value {
-        let whole = self.flags.no_trunc;
+    fn row(&self, task: &Task, name: &str, is_newest: bool) -> Value {
+        let no_trunc = self.flags.no_trunc;
         let image = task.container().map_or("", |c| &c.image);
         let status = task.status.clone().unwrap_or_default();
         json!({
-            "ID": if whole { &task.id } else { swarm_api::id::short(&task.id) },
+            "ID": if no_trunc { &task.id } else { swarm_api::id::short(&task.id) },
             "Name": name,
-            "_Name": if first { name.to_owned() } else { format!(" \\_ {name}") },
-            "Image": if whole { image.to_owned() } else { without_digest(image) },
+            "_Name": if is_newest { name.to_owned() } else { format!(" \\_ {name}") },
+            "Image": if no_trunc { image.to_owned() } else { without_digest(image) },
             "Node": self.host(&task.node_id),
-            "DesiredState": capital(state(task.desired_state())),
+            "DesiredState": capitalize(state(task.desired_state())),
             "CurrentState": format!(
                 "{} {}",
-                capital(state(status.state())),
+                capitalize(state(status.state())),
                 ago(status.timestamp.as_ref(), self.now).to_lowercase()
             ),
-            "Error": quoted(&waiting_reason(task, self.now), whole),
+            "Error": quoted(&waiting_reason(task, self.now), no_trunc),
             "Ports": host_ports(task),
-            "UsernsMode": status.container.as_ref().and_then(|c| said(c.userns())),
+            "UsernsMode": status.container.as_ref().and_then(|c| userns_mode(c.userns())),
         })
     }
 }
 
-fn newest(a: &Task, b: &Task) -> Ordering {
-    let made = |t: &Task| t.meta.as_ref().map_or(0, |m| m.created_index);
-    made(b).cmp(&made(a)).then_with(|| b.id.cmp(&a.id))
+fn newest_first(a: &Task, b: &Task) -> Ordering {
+    let created = |t: &Task| t.meta.as_ref().map_or(0, |m| m.created_index);
+    created(b).cmp(&created(a)).then_with(|| b.id.cmp(&a.id))
 }
 
-fn quoted(reason: &str, whole: bool) -> String {
+fn quoted(reason: &str, no_trunc: bool) -> String {
     if reason.is_empty() {
         return String::new();
     }
     // Each task has one line.
     let line = reason.replace(['\n', '\t'], " ");
-    if whole || line.chars().count() <= ERROR_WIDTH {
+    if no_trunc || line.chars().count() <= ERROR_WIDTH {
         return format!("\"{line}\"");
     }
     let start: String = line.chars().take(ERROR_WIDTH - 1).collect();
@@ -181,21 +195,21 @@ mod tests {
 
     use super::*;
 
-    fn task(id: &str, slot: u64, at: i64, state: TaskState, message: &str) -> Task {
+    fn task(id: &str, slot: u64, created: i64, state: TaskState, message: &str) -> Task {
         Task {
             id: id.into(),
             slot,
             node_id: "n1".into(),
             meta: Some(Meta {
-                created_at: Some(Timestamp { seconds: at, nanos: 0 }),
-                created_index: at.unsigned_abs(),
+                created_at: Some(Timestamp { seconds: created, nanos: 0 }),
+                created_index: created.unsigned_abs(),
                 ..Meta::default()
             }),
             service_annotations: Some(Annotations { name: "web".into(), ..Default::default() }),
             status: Some(TaskStatus {
                 state: state.into(),
                 message: message.into(),
-                timestamp: Some(Timestamp { seconds: at, nanos: 0 }),
+                timestamp: Some(Timestamp { seconds: created, nanos: 0 }),
                 ..TaskStatus::default()
             }),
             desired_state: TaskState::Running.into(),
@@ -203,19 +217,19 @@ mod tests {
         }
     }
 
-    fn view(flags: &TaskFlags) -> View<'_> {
-        View {
+    fn table(flags: &TaskFlags) -> TaskTable<'_> {
+        TaskTable {
             flags,
             hosts: BTreeMap::from([("n1".into(), "m1".into())]),
-            own: String::new(),
+            self_id: String::new(),
             now: SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(400),
         }
     }
 
     #[test]
-    fn the_newest_task_of_a_slot_comes_first_and_the_others_are_its_history() {
+    fn sorts_newest_task_before_slot_history() {
         let flags = TaskFlags::default();
-        let rows = view(&flags).rows(vec![
+        let rows = table(&flags).rows(vec![
             task("old", 2, 100, TaskState::Shutdown, ""),
             task("ten", 10, 100, TaskState::Running, ""),
             task("new", 2, 340, TaskState::Running, "running"),
@@ -231,24 +245,24 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_not_running_says_why() {
-        let why = "no suitable node (insufficient resources on 2 nodes)";
-        let pending = task("a", 1, 0, TaskState::Pending, why);
-        assert_eq!(reason(&pending), why);
-        assert_eq!(quoted(why, true), format!("\"{why}\""));
-        assert_eq!(quoted(why, false), "\"no suitable node (insufficien…\"");
+    fn non_running_task_shows_reason() {
+        let message = "no suitable node (insufficient resources on 2 nodes)";
+        let pending = task("a", 1, 0, TaskState::Pending, message);
+        assert_eq!(reason(&pending), message);
+        assert_eq!(quoted(message, true), format!("\"{message}\""));
+        assert_eq!(quoted(message, false), "\"no suitable node (insufficien…\"");
         assert_eq!(reason(&task("b", 1, 0, TaskState::Running, "started")), "");
         assert_eq!(reason(&task("c", 1, 0, TaskState::Starting, "starting")), "");
     }
 
     #[test]
-    fn a_restart_that_is_put_off_says_how_long_and_why() {
+    fn delayed_restart_shows_delay_and_cause() {
         let flags = TaskFlags { no_trunc: true, ..TaskFlags::default() };
         let mut waiting = task("a", 1, 399, TaskState::Ready, "prepared");
         waiting.set_desired_state(TaskState::Ready);
         waiting.start_after = Some(Timestamp { seconds: 440, nanos: 0 });
-        waiting.crashes = 4;
-        let rows = view(&flags).rows(vec![waiting]);
+        waiting.consecutive_failures = 4;
+        let rows = table(&flags).rows(vec![waiting]);
         assert_eq!(rows[0]["Error"], "\"starts in 40 seconds, after 4 failures in a row\"");
     }
 }

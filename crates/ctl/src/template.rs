@@ -24,15 +24,15 @@ use serde_json::Value as Json;
 /// What errors call the text of a template.
 const NAME: &str = "--format";
 /// Turns of all loops for one object: more than any object has parts, and few enough to end soon.
-const MOST_TURNS: u64 = 1_000_000;
+const MAX_ITERATIONS: u64 = 1_000_000;
 /// Calls of templates by each other for one object. Two calls in one that calls itself would never end.
-const MOST_CALLS: u64 = 100_000;
+const MAX_CALLS: u64 = 100_000;
 /// Bytes that one object may become: more than anybody reads, and less than a slip in a template could fill.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_OUTPUT_BYTES: usize = 64 << 20;
 
 /// What a template is filled in with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub enum DataKind {
     /// A row of a list, which has all its fields. Those that begin with `_` are for tables only.
     Row,
     /// An object in full. As JSON it lacks what is empty, but templates may ask for that.
@@ -43,47 +43,49 @@ pub enum Subject {
 #[derive(Clone)]
 pub struct Template {
     parsed: gotmpl::Template,
-    subject: Subject,
+    kind: DataKind,
     /// Calls of templates since the last object was begun.
     calls: Arc<AtomicU64>,
 }
 
 impl Template {
     /// Reads `source`, in which `\t` and `\n` may stand for the characters.
-    pub fn parse(source: &str, subject: Subject) -> Result<Self> {
-        let source = unescaped(source);
-        blocks::check(&source).map_err(|why| anyhow!("template: {NAME}:{why}"))?;
+    pub fn parse(source: &str, kind: DataKind) -> Result<Self> {
+        let source = unescape(source);
+        blocks::check(&source).map_err(|message| anyhow!("template: {NAME}:{message}"))?;
         let calls = Arc::new(AtomicU64::new(0));
-        let mut parsed = functions::add(gotmpl::Template::new(NAME).max_range_iters(MOST_TURNS))
-            .func(rewrite::FIELD, move |args| field::look_up(args, subject))
-            .func(rewrite::PLAIN, functions::plain)
-            .func(rewrite::SHOWN, functions::shown)
-            .func(rewrite::FORMAT, functions::format)
-            .func(rewrite::CALLED, counted(calls.clone()))
-            .parse(&source)
-            .map_err(told)?;
+        let mut parsed =
+            functions::register(gotmpl::Template::new(NAME).max_range_iters(MAX_ITERATIONS))
+                .func(rewrite::FIELD_FN, move |args| field::lookup(args, kind))
+                .func(rewrite::PRINTF_ARG_FN, functions::printf_arg)
+                .func(rewrite::OUTPUT_FN, functions::format_output)
+                .func(rewrite::PRINTF_FORMAT_FN, functions::adapt_format)
+                .func(rewrite::COUNT_CALL_FN, call_counter(calls.clone()))
+                .parse(&source)
+                .map_err(template_error)?;
         let names: Vec<String> = parsed.templates().into_iter().map(str::to_owned).collect();
         for name in names {
             if let Some(mut tree) = parsed.lookup(&name).cloned() {
-                rewrite::tree(&mut tree).map_err(|why| anyhow!("template: {why}"))?;
+                rewrite::rewrite_tree(&mut tree)
+                    .map_err(|message| anyhow!("template: {message}"))?;
                 parsed = parsed.add_parse_tree(&name, tree);
             }
         }
-        Ok(Self { parsed, subject, calls })
+        Ok(Self { parsed, kind, calls })
     }
 
     /// Fills in the template for one object.
     pub fn render(&self, object: &Json) -> Result<String> {
-        let data = match self.subject {
-            Subject::Row => value::of_row(object),
-            Subject::Object => value::of(object),
+        let data = match self.kind {
+            DataKind::Row => value::from_row(object),
+            DataKind::Object => value::from_json(object),
         };
         self.calls.store(0, Ordering::Relaxed);
-        run(&self.parsed, &data)
+        execute(&self.parsed, &data)
     }
 
     /// The header of a table with this template: every field is its heading, and nothing changes that.
-    pub fn heading(
+    pub fn render_header(
         &self,
         heading: impl Fn(&str) -> String + Send + Sync + 'static,
     ) -> Result<String> {
@@ -95,38 +97,38 @@ impl Template {
             let name = name.rsplit('.').next().unwrap_or_default();
             Ok(Value::String(name.replace(['-', '_'], " ").into()))
         };
-        let header = self.parsed.clone().func(rewrite::FIELD, field).func("call", label);
-        run(&functions::without_effect(header), &Value::Nil)
+        let header = self.parsed.clone().func(rewrite::FIELD_FN, field).func("call", label);
+        execute(&functions::with_header_functions(header), &Value::Nil)
     }
 }
 
 /// Passes on what a template is called with, up to a number of calls.
-fn counted(calls: Arc<AtomicU64>) -> impl Fn(&[Value]) -> gotmpl::Result<Value> {
+fn call_counter(calls: Arc<AtomicU64>) -> impl Fn(&[Value]) -> gotmpl::Result<Value> {
     move |args| match calls.fetch_add(1, Ordering::Relaxed) {
-        MOST_CALLS.. => {
-            Err(TemplateError::Exec(format!("templates call each other over {MOST_CALLS} times")))
+        MAX_CALLS.. => {
+            Err(TemplateError::Exec(format!("templates call each other over {MAX_CALLS} times")))
         }
         _ => Ok(args.first().cloned().unwrap_or(Value::Nil)),
     }
 }
 
-fn run(template: &gotmpl::Template, data: &Value) -> Result<String> {
-    let mut page = Page(String::new());
-    let done = match template.lookup(NAME) {
-        Some(_) => template.execute_template_fmt(&mut page, NAME, data),
+fn execute(template: &gotmpl::Template, data: &Value) -> Result<String> {
+    let mut writer = BoundedWriter(String::new());
+    let result = match template.lookup(NAME) {
+        Some(_) => template.execute_template_fmt(&mut writer, NAME, data),
         // It has nothing to fill in.
-        None => template.execute_fmt(&mut page, data),
+        None => template.execute_fmt(&mut writer, data),
     };
-    done.map_err(told)?;
-    Ok(page.0)
+    result.map_err(template_error)?;
+    Ok(writer.0)
 }
 
 /// A text of limited length.
-struct Page(String);
+struct BoundedWriter(String);
 
-impl fmt::Write for Page {
+impl fmt::Write for BoundedWriter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        if self.0.len() + text.len() > MOST_BYTES {
+        if self.0.len() + text.len() > MAX_OUTPUT_BYTES {
             return Err(fmt::Error);
         }
         self.0.push_str(text);
@@ -134,26 +136,26 @@ impl fmt::Write for Page {
     }
 }
 
-fn told(error: TemplateError) -> Error {
+fn template_error(error: TemplateError) -> Error {
     let text = match error {
-        TemplateError::Exec(why) => why,
-        TemplateError::Write => format!("the result is longer than {} MB", MOST_BYTES >> 20),
+        TemplateError::Exec(message) => message,
+        TemplateError::Write => format!("the result is longer than {} MB", MAX_OUTPUT_BYTES >> 20),
         error => error.to_string(),
     };
     anyhow!("template: {}", text.trim_start_matches("template: "))
 }
 
 /// The source with tabs and newlines where its text, not its actions, has `\t` and `\n`.
-fn unescaped(source: &str) -> String {
-    let plain = |text: &str| text.replace("\\t", "\t").replace("\\n", "\n");
+fn unescape(source: &str) -> String {
+    let expand = |text: &str| text.replace("\\t", "\t").replace("\\n", "\n");
     let (mut out, mut rest) = (String::new(), source);
     while let Some(start) = rest.find("{{") {
         let end = rest[start..].find("}}").map_or(rest.len(), |length| start + length + 2);
-        out += &plain(&rest[..start]);
+        out += &expand(&rest[..start]);
         out += &rest[start..end];
         rest = &rest[end..];
     }
-    out + &plain(rest)
+    out + &expand(rest)
 }
 
 #[cfg(test)]

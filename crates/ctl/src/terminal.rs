@@ -8,25 +8,25 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use crate::output;
 
 /// Reads one line without showing it. A prompt is printed if there is a terminal.
-pub fn secret(what: &str) -> Result<String> {
+pub fn prompt_password(prompt: &str) -> Result<String> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return read_line();
     }
-    output::note(what);
-    let before = tcgetattr(&stdin)?;
-    let mut silent = before.clone();
-    silent.local_flags.remove(LocalFlags::ECHO);
-    tcsetattr(&stdin, SetArg::TCSAFLUSH, &silent)?;
-    let read = read_line();
-    tcsetattr(&stdin, SetArg::TCSAFLUSH, &before)?;
-    read
+    output::diagnostic(prompt);
+    let original = tcgetattr(&stdin)?;
+    let mut no_echo = original.clone();
+    no_echo.local_flags.remove(LocalFlags::ECHO);
+    tcsetattr(&stdin, SetArg::TCSAFLUSH, &no_echo)?;
+    let result = read_line();
+    tcsetattr(&stdin, SetArg::TCSAFLUSH, &original)?;
+    result
 }
 
 /// Reads one line. A prompt is printed if there is a terminal.
-pub fn line(what: &str) -> Result<String> {
+pub fn prompt_line(prompt: &str) -> Result<String> {
     if io::stdin().is_terminal() {
-        output::note(what);
+        output::diagnostic(prompt);
     }
     read_line()
 }

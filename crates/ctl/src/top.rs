@@ -4,16 +4,16 @@
 //! and [`screen`] draws it. Only this module, [`feed`], [`change`] and [`canvas`] have an effect outside.
 
 mod canvas;
-mod change;
 mod event;
-mod feed;
 #[cfg(test)]
 mod fixture;
+mod operation;
 mod pane;
 mod screen;
 mod state;
 mod table;
 mod view;
+mod watch;
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::time::{Duration, Instant, SystemTime};
@@ -29,18 +29,18 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
 use self::canvas::Canvas;
-use self::feed::Feed;
 use self::state::{Now, State};
-use self::view::{Action, Seen, View};
-use crate::client::{Client, ask};
-use crate::{failure, output, terminal};
+use self::view::{Action, View, ViewContext};
+use self::watch::ClusterWatch;
+use crate::client::{Client, call};
+use crate::{error, output, terminal};
 
 /// News are shown together if they come within this time.
-const FRAME: Duration = Duration::from_millis(100);
+const FRAME_INTERVAL: Duration = Duration::from_millis(100);
 /// Ages change by themselves.
-const TICK: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Exit code of a shell whose last command was ended by Ctrl-C.
-const INTERRUPTED: i32 = 130;
+const EXIT_INTERRUPTED: i32 = 130;
 
 /// Shows the cluster until the user leaves.
 pub async fn run(client: &Client) -> Result<()> {
@@ -51,101 +51,101 @@ pub async fn run(client: &Client) -> Result<()> {
         );
     }
     // Why there is nothing to show is told without a screen.
-    ask!(client, get_cluster, GetClusterRequest {})?;
+    call!(client, get_cluster, GetClusterRequest {})?;
     // From now on Ctrl-C ends what this program gives its terminal to, and not this program.
-    let _caught = signal(SignalKind::interrupt())?;
+    let _sigint = signal(SignalKind::interrupt())?;
     let top = Top {
-        feed: Feed::follow(client.clone()),
+        cluster_watch: ClusterWatch::start(client.clone()),
         canvas: Canvas::open()?,
         state: State::default(),
         view: View::default(),
-        changes: FuturesUnordered::new(),
-        has_colours: output::has_colours(&stdout()),
+        operations: FuturesUnordered::new(),
+        use_color: output::supports_color(&stdout()),
     };
     top.run().await
 }
 
 struct Top {
     canvas: Canvas,
-    feed: Feed,
+    cluster_watch: ClusterWatch,
     state: State,
     view: View,
     /// Those that are being made.
-    changes: FuturesUnordered<LocalBoxFuture<'static, Result<String>>>,
-    has_colours: bool,
+    operations: FuturesUnordered<LocalBoxFuture<'static, Result<String>>>,
+    use_color: bool,
 }
 
 impl Top {
     async fn run(mut self) -> Result<()> {
         let mut terminated = signal(SignalKind::terminate())?;
-        let (mut drawn, mut due) = (Instant::now(), Instant::now());
+        let (mut last_draw, mut next_draw) = (Instant::now(), Instant::now());
         loop {
-            if due <= Instant::now() {
+            if next_draw <= Instant::now() {
                 self.draw()?;
-                drawn = Instant::now();
-                due = drawn + TICK;
+                last_draw = Instant::now();
+                next_draw = last_draw + REFRESH_INTERVAL;
             }
             tokio::select! {
-                key = self.canvas.key() => {
-                    if let Some(key) = key? && !self.press(key).await? {
+                key = self.canvas.next_key() => {
+                    if let Some(key) = key? && !self.handle_key(key).await? {
                         return Ok(());
                     }
-                    due = drawn;
+                    next_draw = last_draw;
                 }
-                Some(news) = self.feed.news.recv() => {
-                    self.state.apply(news, now());
-                    due = due.min(drawn + FRAME);
+                Some(update) = self.cluster_watch.updates.recv() => {
+                    self.state.apply(update, now());
+                    next_draw = next_draw.min(last_draw + FRAME_INTERVAL);
                 }
-                Some(made) = self.changes.next() => {
-                    self.view.say(made);
-                    due = drawn;
+                Some(result) = self.operations.next() => {
+                    self.view.set_status(result);
+                    next_draw = last_draw;
                 }
-                () = sleep_until(due.into()) => {}
-                _ = terminated.recv() => return Err(failure::terminated()),
+                () = sleep_until(next_draw.into()) => {}
+                _ = terminated.recv() => return Err(error::terminated()),
             }
         }
     }
 
     fn draw(&mut self) -> Result<()> {
-        let seen = Seen { state: &self.state, now: now(), width: self.canvas.width()? };
-        let (view, has_colours) = (&self.view, self.has_colours);
-        Ok(self.canvas.draw(|buffer| screen::draw(buffer, view, &seen, has_colours))?)
+        let ctx = ViewContext { state: &self.state, now: now(), width: self.canvas.width()? };
+        let (view, use_color) = (&self.view, self.use_color);
+        Ok(self.canvas.draw(|buffer| screen::draw(buffer, view, &ctx, use_color))?)
     }
 
     /// Does what a key is for. Returns whether this goes on.
-    async fn press(&mut self, key: KeyEvent) -> Result<bool> {
-        let seen = Seen { state: &self.state, now: now(), width: self.canvas.width()? };
-        match self.view.press(key, &seen) {
+    async fn handle_key(&mut self, key: KeyEvent) -> Result<bool> {
+        let ctx = ViewContext { state: &self.state, now: now(), width: self.canvas.width()? };
+        match self.view.handle_key(key, &ctx) {
             None => {}
             Some(Action::Quit) => return Ok(false),
-            Some(Action::Make(change)) => {
-                let client = self.feed.client();
-                self.changes.push(async move { change.make(&client).await }.boxed_local());
+            Some(Action::Execute(operation)) => {
+                let client = self.cluster_watch.client();
+                self.operations.push(async move { operation.execute(&client).await }.boxed_local());
             }
-            Some(Action::Open(words)) => return self.give_terminal_to(&words).await.map(|()| true),
+            Some(Action::Run(args)) => return self.run_subcommand(&args).await.map(|()| true),
         }
         Ok(true)
     }
 
     /// Has `swarmctl` do something else on the terminal, and takes it back.
-    async fn give_terminal_to(&mut self, words: &[String]) -> Result<()> {
-        let program = std::env::current_exe().context("cannot find this program")?;
-        let mut command = Command::new(program);
-        command.args(self.feed.client().target().words()).args(words);
-        let work = async {
+    async fn run_subcommand(&mut self, args: &[String]) -> Result<()> {
+        let binary = std::env::current_exe().context("cannot find this program")?;
+        let mut command = Command::new(binary);
+        command.args(self.cluster_watch.client().target().to_args()).args(args);
+        let subprocess = async {
             // A task may write nothing for long.
-            if words.iter().any(|word| word == "logs") {
-                output::note("Ctrl-C goes back");
+            if args.iter().any(|arg| arg == "logs") {
+                output::diagnostic("Ctrl-C goes back");
             }
-            let ended = command.status().await.context("cannot run swarmctl")?;
+            let status = command.status().await.context("cannot run swarmctl")?;
             // What has gone wrong can be read first.
-            if !matches!(ended.code(), None | Some(0 | INTERRUPTED)) {
-                spawn_blocking(|| terminal::line("press Enter to go back")).await??;
+            if !matches!(status.code(), None | Some(0 | EXIT_INTERRUPTED)) {
+                spawn_blocking(|| terminal::prompt_line("press Enter to go back")).await??;
             }
             Ok::<_, anyhow::Error>(())
         };
-        if let Err(error) = self.canvas.lend(work).await? {
-            self.view.say(Err(error));
+        if let Err(error) = self.canvas.suspend(subprocess).await? {
+            self.view.set_status(Err(error));
         }
         Ok(())
     }

@@ -13,24 +13,24 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::GetClusterRequest;
-use swarm_ui::{Busy, Deploy, Line, Site, SiteConfig, User};
+use swarm_web_ui::{Busy, Connection, Deploy, Server, ServerConfig, User};
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::sleep;
 
 use self::deploy::Subprocess;
-use crate::client::{Client, ask};
-use crate::connection::{self, Ways};
+use crate::client::{Client, call};
+use crate::connection::{self, Endpoints};
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::target::Target;
 
 /// Nobody else's machine gets there.
-const ADDRESS: &str = "127.0.0.1";
+const LISTEN_ADDR: &str = "127.0.0.1";
 
 /// After a connection that could not be taken.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Flags of `ui`.
 #[derive(Args, Debug)]
@@ -48,22 +48,29 @@ impl UiFlags {
     pub async fn run(self, target: &Target) -> Result<()> {
         // What does not answer now is told here and not in the browser.
         let client = Client::connect(target).await?;
-        ask!(client, get_cluster, GetClusterRequest {})?;
-        let ways = Arc::new(target.ways()?);
-        let name = name_of(&ways);
-        let line = Line::new(Arc::new(move || connection::lazily(ways.clone())));
-        let listener = TcpListener::bind((ADDRESS, self.port)).await;
+        call!(client, get_cluster, GetClusterRequest {})?;
+        let endpoints = Arc::new(target.resolve()?);
+        let name = user_name(&endpoints);
+        let daemon = Connection::new(Arc::new(move || connection::open_lazy(endpoints.clone())));
+        let listener = TcpListener::bind((LISTEN_ADDR, self.port)).await;
         let listener = listener.with_context(|| format!("listen on port {}", self.port))?;
         let port = listener.local_addr()?.port();
-        let hosts = [ADDRESS, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
-        let deploy: Arc<dyn Deploy> = Arc::new(Subprocess { target: target.words() });
-        let site =
-            Site::new(SiteConfig { line: line.clone(), hosts, deploy: Some(deploy), door: None });
-        let address = format!("http://{ADDRESS}:{port}{}", site.invite(User::new(name, line)));
-        output::line(&address)?;
-        output::note("This link lets one browser in, within two minutes. Ctrl-C ends the page.");
+        let hosts = [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
+        let deploy: Arc<dyn Deploy> = Arc::new(Subprocess { target: target.to_args() });
+        let site = Server::new(ServerConfig {
+            connection: daemon.clone(),
+            hosts,
+            deploy: Some(deploy),
+            authenticator: None,
+        });
+        let url =
+            format!("http://{LISTEN_ADDR}:{port}{}", site.login_path(User::new(name, daemon)));
+        output::line(&url)?;
+        output::diagnostic(
+            "This link lets one browser in, within two minutes. Ctrl-C ends the page.",
+        );
         // The file must exist until the browser has read it. Without a browser, the printed link is enough.
-        let _redirect = if self.no_open { None } else { open(&address).ok() };
+        let _redirect = if self.no_open { None } else { open_browser(&url).ok() };
         tokio::select! {
             never = serve(&site, &listener) => match never {},
             interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
@@ -71,22 +78,24 @@ impl UiFlags {
     }
 }
 
-async fn serve(site: &Site, listener: &TcpListener) -> Infallible {
+async fn serve(site: &Server, listener: &TcpListener) -> Infallible {
     loop {
-        let Ok((stream, from)) = listener.accept().await else {
+        let Ok((stream, peer)) = listener.accept().await else {
             // No descriptor is free: the next attempt would fail at once too.
-            sleep(ACCEPT_PAUSE).await;
+            sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let site = site.clone();
         // It ends with this process at the latest.
-        tokio::spawn(async move { site.converse(stream, Some(from), Busy::default()).await });
+        tokio::spawn(
+            async move { site.serve_connection(stream, Some(peer), Busy::default()).await },
+        );
     }
 }
 
 /// What the page calls its user: by whose rights it works.
-fn name_of(ways: &Ways) -> String {
-    match ways.endpoints.first() {
+fn user_name(endpoints: &Endpoints) -> String {
+    match endpoints.endpoints.first() {
         Some(Endpoint::Unix(_)) | None => "this host".to_owned(),
         Some(endpoint) => endpoint.to_string(),
     }
@@ -94,14 +103,14 @@ fn name_of(ways: &Ways) -> String {
 
 /// Opens the login link in the user's browser. Other users can read the arguments of a process, so the browser gets the path of
 /// a private file (mode 0600) that redirects to the link.
-fn open(address: &str) -> io::Result<NamedTempFile> {
+fn open_browser(url: &str) -> io::Result<NamedTempFile> {
     let mut redirect =
         tempfile::Builder::new().prefix("swarmctl-ui-").suffix(".html").tempfile()?;
-    write!(redirect, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={address}\">")?;
+    write!(redirect, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={url}\">")?;
     let mut command = Command::new("xdg-open");
     command.arg(redirect.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut opening = command.spawn()?;
-    tokio::spawn(async move { opening.wait().await });
+    let mut child = command.spawn()?;
+    tokio::spawn(async move { child.wait().await });
     Ok(redirect)
 }
 
@@ -109,14 +118,17 @@ fn open(address: &str) -> io::Result<NamedTempFile> {
 mod tests {
     use super::*;
 
-    fn ways(hosts: &[&str]) -> Ways {
+    fn parse_endpoints(hosts: &[&str]) -> Endpoints {
         let endpoints = hosts.iter().map(|host| host.parse().unwrap()).collect();
-        Ways { endpoints, files: None }
+        Endpoints { endpoints, files: None }
     }
 
     #[test]
-    fn the_page_says_by_whose_way_it_asks() {
-        assert_eq!(name_of(&ways(&["unix:///run/x.sock"])), "this host");
-        assert_eq!(name_of(&ways(&["tcp://m1:2376", "tcp://m2:2376"])), "tcp://m1:2376");
+    fn user_name_is_derived_from_endpoint() {
+        assert_eq!(user_name(&parse_endpoints(&["unix:///run/x.sock"])), "this host");
+        assert_eq!(
+            user_name(&parse_endpoints(&["tcp://m1:2376", "tcp://m2:2376"])),
+            "tcp://m1:2376"
+        );
     }
 }

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::size::{format_binary, format_decimal};
-use swarm_api::time::{nanos_of, to_nanos, to_proto};
+use swarm_api::time::{to_nanos, to_proto, unix_nanos};
 use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
 
 use crate::age::parse_since;
@@ -14,13 +14,13 @@ use crate::client::Client;
 use crate::listing::ListFlags;
 
 /// Characters of a curve.
-const WIDTH: usize = 24;
+const SPARKLINE_WIDTH: usize = 24;
 /// Heights of a curve.
-const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+const SPARKLINE_BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// The longest time, in seconds, of which the managers keep one sample. It stands for all of that time.
-const SPAN_MAX: i64 = 600;
+const MAX_SAMPLE_INTERVAL_SECS: i64 = 600;
 /// Seconds after which a sample tells of the past. Nodes measure themselves every five seconds.
-const PRESENT: i64 = 30;
+const MAX_SAMPLE_AGE_SECS: i64 = 30;
 /// In the place of a number that nobody knows.
 const UNKNOWN: &str = "--";
 
@@ -37,7 +37,7 @@ pub struct UsageFlags {
 
 /// What is used, and the time that was asked about.
 pub struct Usage {
-    pub known: GetUsageResponse,
+    pub data: GetUsageResponse,
     /// Seconds since 1970.
     from: Option<i64>,
     until: i64,
@@ -45,63 +45,66 @@ pub struct Usage {
 
 impl UsageFlags {
     /// Whether there are columns for a time.
-    pub fn is_over_time(&self) -> bool {
+    pub fn has_history(&self) -> bool {
         self.since.is_some()
     }
 
     /// Asks the managers.
-    pub async fn ask(&self, client: &Client) -> Result<Usage> {
+    pub async fn fetch(&self, client: &Client) -> Result<Usage> {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
-        let back = since.map(|since| {
-            let nanos = nanos_of(now).saturating_sub(to_nanos(&since));
+        let window = since.map(|since| {
+            let nanos = unix_nanos(now).saturating_sub(to_nanos(&since));
             std::time::Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
         });
-        let request = GetUsageRequest { back: back.map(to_proto), tasks: false };
-        let known = match client.usage().get_usage(request).await {
-            Ok(answer) => answer.into_inner(),
+        let request = GetUsageRequest { window: window.map(to_proto), include_tasks: false };
+        let data = match client.usage().get_usage(request).await {
+            Ok(response) => response.into_inner(),
             Err(status) => return Err(client.explain(status).await),
         };
         // The leader's clock counts, not this host's.
-        let samples = known.nodes.iter().chain(&known.services).flat_map(|one| &one.samples);
+        let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
         let until = samples.map(seconds).max().unwrap_or(0);
-        let back = back.map(|back| i64::try_from(back.as_secs()).unwrap_or(i64::MAX));
-        Ok(Usage { known, from: back.map(|back| until.saturating_sub(back)), until })
+        let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));
+        Ok(Usage { data, from: window.map(|window| until.saturating_sub(window)), until })
     }
 }
 
 fn seconds(sample: &UsageSample) -> i64 {
-    sample.at.map_or(0, |at| at.seconds)
+    sample.timestamp.map_or(0, |at| at.seconds)
 }
 
 impl Usage {
     /// The cells for the node or service `id` of `all`.
     pub fn cells(&self, all: &[UsageSeries], id: &str) -> Value {
-        let samples = all.iter().find(|one| one.id == id).map_or(&[][..], |one| &one.samples);
-        let present = samples.last().filter(|last| seconds(last) + PRESENT > self.until);
-        let cell = |show: &dyn Fn(&UsageSample) -> String| {
-            present.map_or_else(|| UNKNOWN.to_owned(), show)
+        let samples =
+            all.iter().find(|series| series.id == id).map_or(&[][..], |series| &series.samples);
+        let current =
+            samples.last().filter(|last| seconds(last) + MAX_SAMPLE_AGE_SECS > self.until);
+        let cell = |format: &dyn Fn(&UsageSample) -> String| {
+            current.map_or_else(|| UNKNOWN.to_owned(), format)
         };
         let mut cells = json!({
-            "CPUPerc": cell(&|now| percent(now.nano_cpus as f64)),
-            "MemUsage": cell(&|now| format_binary(now.memory_bytes)),
-            "NetIO": cell(&|now| {
-                let [received, sent] = [now.received_rate, now.sent_rate].map(format_decimal);
+            "CPUPerc": cell(&|sample| percent(sample.nano_cpus as f64)),
+            "MemUsage": cell(&|sample| format_binary(sample.memory_bytes)),
+            "NetIO": cell(&|sample| {
+                let [received, sent] = [sample.rx_rate, sample.tx_rate].map(format_decimal);
                 format!("{received}/s / {sent}/s")
             }),
-            "Disk": cell(&|now| {
-                let [used, total] = [now.disk_bytes, now.disk_total].map(format_decimal);
+            "Disk": cell(&|sample| {
+                let [used, total] = [sample.disk_bytes, sample.disk_total].map(format_decimal);
                 format!("{used} / {total}")
             }),
         });
         if let Some(from) = self.from {
-            let course =
-                |number: fn(&UsageSample) -> u64| Course::of(samples, number, (from, self.until));
-            let (cpus, memory) = (course(|s| s.nano_cpus), course(|s| s.memory_bytes));
-            cells["CPUSpan"] = cpus.span(percent).into();
-            cells["CPUCourse"] = cpus.curve().into();
-            cells["MemSpan"] = memory.span(|bytes| format_binary(bytes as u64)).into();
-            cells["MemCourse"] = memory.curve().into();
+            let trend = |metric: fn(&UsageSample) -> u64| {
+                Trend::from_samples(samples, metric, (from, self.until))
+            };
+            let (cpus, memory) = (trend(|s| s.nano_cpus), trend(|s| s.memory_bytes));
+            cells["CPUSpan"] = cpus.mean_and_max(percent).into();
+            cells["CPUCourse"] = cpus.sparkline().into();
+            cells["MemSpan"] = memory.mean_and_max(|bytes| format_binary(bytes as u64)).into();
+            cells["MemCourse"] = memory.sparkline().into();
         }
         cells
     }
@@ -113,51 +116,57 @@ fn percent(nano_cpus: f64) -> String {
 }
 
 /// A number over some time, in parts of the same length.
-struct Course {
-    parts: Vec<Option<f64>>,
-    most: f64,
+struct Trend {
+    buckets: Vec<Option<f64>>,
+    max: f64,
 }
 
-impl Course {
-    fn of(samples: &[UsageSample], number: fn(&UsageSample) -> u64, span: (i64, i64)) -> Self {
-        let (from, until) = span;
-        let value = |sample: &UsageSample| number(sample) as f64;
-        let border = |part: usize| {
-            let passed = i128::from(until.saturating_sub(from)) * part as i128 / WIDTH as i128;
-            from.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX))
+impl Trend {
+    fn from_samples(
+        samples: &[UsageSample],
+        metric: fn(&UsageSample) -> u64,
+        range: (i64, i64),
+    ) -> Self {
+        let (from, until) = range;
+        let value = |sample: &UsageSample| metric(sample) as f64;
+        let boundary = |bucket: usize| {
+            let offset =
+                i128::from(until.saturating_sub(from)) * bucket as i128 / SPARKLINE_WIDTH as i128;
+            from.saturating_add(i64::try_from(offset).unwrap_or(i64::MAX))
         };
-        let part = |part: usize| {
-            let (begin, end) = (border(part), border(part + 1));
-            let within = samples.iter().filter(|s| seconds(s) > begin && seconds(s) <= end);
-            let values: Vec<f64> = within.map(value).collect();
+        let bucket = |bucket: usize| {
+            let (start, end) = (boundary(bucket), boundary(bucket + 1));
+            let in_bucket = samples.iter().filter(|s| seconds(s) > start && seconds(s) <= end);
+            let values: Vec<f64> = in_bucket.map(value).collect();
             if !values.is_empty() {
                 return Some(values.iter().sum::<f64>() / values.len() as f64);
             }
             let next = samples.iter().find(|sample| seconds(sample) > end)?;
-            (seconds(next) - end < SPAN_MAX).then(|| value(next))
+            (seconds(next) - end < MAX_SAMPLE_INTERVAL_SECS).then(|| value(next))
         };
-        let most = samples.iter().map(value).fold(0.0, f64::max);
-        Self { parts: (0..WIDTH).map(part).collect(), most }
+        let max = samples.iter().map(value).fold(0.0, f64::max);
+        Self { buckets: (0..SPARKLINE_WIDTH).map(bucket).collect(), max }
     }
 
     /// The mean and the most.
-    fn span(&self, show: impl Fn(f64) -> String) -> String {
-        let known: Vec<f64> = self.parts.iter().copied().flatten().collect();
-        if known.is_empty() {
+    fn mean_and_max(&self, format: impl Fn(f64) -> String) -> String {
+        let values: Vec<f64> = self.buckets.iter().copied().flatten().collect();
+        if values.is_empty() {
             return UNKNOWN.to_owned();
         }
-        let mean = known.iter().sum::<f64>() / known.len() as f64;
-        format!("{} / {}", show(mean), show(self.most))
+        let mean = values.iter().sum::<f64>() / values.len() as f64;
+        format!("{} / {}", format(mean), format(self.max))
     }
 
-    fn curve(&self) -> String {
-        let top = self.parts.iter().flatten().copied().fold(0.0, f64::max);
-        let height = |part: &Option<f64>| {
-            let Some(value) = part else { return ' ' };
+    fn sparkline(&self) -> String {
+        let top = self.buckets.iter().flatten().copied().fold(0.0, f64::max);
+        let height = |bucket: &Option<f64>| {
+            let Some(value) = bucket else { return ' ' };
             let share = if top > 0.0 { value / top } else { 0.0 };
-            HEIGHTS[((share * HEIGHTS.len() as f64) as usize).min(HEIGHTS.len() - 1)]
+            SPARKLINE_BARS
+                [((share * SPARKLINE_BARS.len() as f64) as usize).min(SPARKLINE_BARS.len() - 1)]
         };
-        self.parts.iter().map(height).collect()
+        self.buckets.iter().map(height).collect()
     }
 }
 
@@ -166,9 +175,9 @@ mod tests {
     use super::*;
 
     fn sample(seconds: i64, percent: u64) -> UsageSample {
-        let at = Some(prost_types::Timestamp { seconds, nanos: 0 });
+        let timestamp = Some(prost_types::Timestamp { seconds, nanos: 0 });
         UsageSample {
-            at,
+            timestamp,
             nano_cpus: percent * 10_000_000,
             memory_bytes: 1 << 20,
             ..Default::default()
@@ -178,11 +187,11 @@ mod tests {
     /// The cells of a service with these samples, at the time `until`.
     fn cells(samples: Vec<UsageSample>, from: Option<i64>, until: i64) -> Value {
         let all = [UsageSeries { id: "web".into(), samples }];
-        Usage { known: GetUsageResponse::default(), from, until }.cells(&all, "web")
+        Usage { data: GetUsageResponse::default(), from, until }.cells(&all, "web")
     }
 
     #[test]
-    fn what_is_used_now_is_told_and_what_was_used_long_ago_is_not() {
+    fn shows_only_recent_samples_as_current() {
         let now = cells(vec![sample(1000, 150)], None, 1000);
         assert_eq!((&now["CPUPerc"], &now["MemUsage"]), (&json!("150.00%"), &json!("1MiB")));
         assert_eq!((&now["NetIO"], &now["CPUSpan"]), (&json!("0B/s / 0B/s"), &Value::Null));
@@ -191,15 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn a_course_has_holes_only_where_nothing_is_known() {
+    fn sparkline_has_gaps_only_without_data() {
         // An hour of which the second half is known: by means of ten minutes, then by samples of one.
         let means = [2400, 3000].map(|at| sample(at, 10));
         let samples = means.into_iter().chain((51..=60).map(|minute| sample(minute * 60, 80)));
-        let shown = cells(samples.collect(), Some(0), 3600);
+        let row = cells(samples.collect(), Some(0), 3600);
         assert_eq!(
-            shown["CPUCourse"],
+            row["CPUCourse"],
             format!("{}{}{}", " ".repeat(12), "▂".repeat(8), "█".repeat(4))
         );
-        assert_eq!(shown["CPUSpan"], "33.33% / 80.00%");
+        assert_eq!(row["CPUSpan"], "33.33% / 80.00%");
     }
 }

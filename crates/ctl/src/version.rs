@@ -5,11 +5,11 @@ use std::env::consts::{ARCH, OS};
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use swarm_api::constraint::architecture;
+use swarm_api::constraint::normalize_arch;
 
 use crate::client::Client;
 use crate::engine::{Engine, path};
-use crate::inspect::FormFlags;
+use crate::inspect::FormatFlags;
 use crate::output;
 use crate::target::Target;
 
@@ -19,38 +19,38 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[derive(Args, Debug)]
 pub struct VersionFlags {
     #[command(flatten)]
-    form: FormFlags,
+    form: FormatFlags,
 }
 
 impl VersionFlags {
     /// Shows the versions of this program and of the daemon. The first is shown even if no daemon runs.
     pub async fn run(self, target: &Target) -> Result<()> {
-        let Some(form) = self.form.read()? else {
+        let Some(form) = self.form.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;
             match async { Client::connect(target).await?.info().await }.await {
                 Ok(info) => output::line(format_args!("swarmd   {}", info.version))?,
-                Err(error) => output::note(format_args!("swarmd   unknown: {error:#}")),
+                Err(error) => output::diagnostic(format_args!("swarmd   unknown: {error:#}")),
             }
             return Ok(());
         };
-        let server = match server(target).await {
+        let server = match server_version(target).await {
             Ok(server) => server,
             Err(error) => {
-                output::note(format_args!("the daemon's version is unknown: {error:#}"));
+                output::diagnostic(format_args!("the daemon's version is unknown: {error:#}"));
                 Value::Null
             }
         };
-        Ok(output::raw(form.write(&shape(server))?.as_bytes())?)
+        Ok(output::raw(form.render(&version_json(server))?.as_bytes())?)
     }
 }
 
 /// As Docker's API has it.
-async fn server(target: &Target) -> Result<Value> {
+async fn server_version(target: &Target) -> Result<Value> {
     let client = Client::connect(target).await?;
-    Engine::of(&client, None).get(path(&["version"], &[])).await
+    Engine::new(&client, None).get(path(&["version"], &[])).await
 }
 
-fn shape(server: Value) -> Value {
+fn version_json(server: Value) -> Value {
     json!({
         "Client": {
             "Platform": { "Name": "swarmctl" },
@@ -58,7 +58,7 @@ fn shape(server: Value) -> Value {
             // This program speaks the version that the daemon has.
             "ApiVersion": server["ApiVersion"].as_str().unwrap_or_default(),
             "Os": OS,
-            "Arch": architecture(ARCH),
+            "Arch": normalize_arch(ARCH),
         },
         "Server": server,
     })
@@ -67,17 +67,20 @@ fn shape(server: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::template::{Subject, Template};
+    use crate::template::{DataKind, Template};
 
     #[test]
-    fn versions_are_where_docker_s_users_look_for_them() {
+    fn version_fields_match_docker_templates() {
         let source =
             "{{.Client.Version}} {{.Client.APIVersion}} {{.Server.Version}} {{.Server.Os}}";
-        let template = Template::parse(source, Subject::Object).unwrap();
+        let template = Template::parse(source, DataKind::Object).unwrap();
         let server = json!({"Version": "28", "ApiVersion": "1.51", "Os": "linux"});
-        assert_eq!(template.render(&shape(server)).unwrap(), format!("{VERSION} 1.51 28 linux"));
+        assert_eq!(
+            template.render(&version_json(server)).unwrap(),
+            format!("{VERSION} 1.51 28 linux")
+        );
         let template =
-            Template::parse("{{if .Server}}a{{else}}none{{end}}", Subject::Object).unwrap();
-        assert_eq!(template.render(&shape(Value::Null)).unwrap(), "none");
+            Template::parse("{{if .Server}}a{{else}}none{{end}}", DataKind::Object).unwrap();
+        assert_eq!(template.render(&version_json(Value::Null)).unwrap(), "none");
     }
 }

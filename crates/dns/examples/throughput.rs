@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::nsd::Nsd;
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const ROUNDS: usize = 5;
 const SECONDS: f64 = 2.0;
@@ -31,55 +31,60 @@ const TASKS: u8 = 3;
 const SERVER_CPU: usize = 0;
 const CLIENT_CPU: usize = 1;
 
-fn main() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let questions = folder.path().join("questions");
+fn main() -> BenchResult<()> {
+    let dir = tempfile::tempdir()?;
+    let query_file = dir.path().join("questions");
     let (udp, tcp) =
         (UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?, TcpListener::bind("127.0.0.1:0")?);
     let (server, cancel) = (udp.local_addr()?, CancellationToken::new());
-    let until = cancel.clone();
-    let serving = thread::spawn(move || run(udp, tcp, until));
-    pin(SERVER_CPU)?;
+    let shutdown = cancel.clone();
+    let server_thread = thread::spawn(move || run(udp, tcp, shutdown));
+    pin_to_cpu(SERVER_CPU)?;
     // NSD knows no networks, so it gets the names with and without a network.
-    let names = names().into_iter();
-    let names =
-        names.flat_map(|(name, address)| [(format!("{name}.back"), address), (name, address)]);
-    let peer = Nsd::start(folder.path(), &names.collect::<Vec<_>>())?;
-    if peer.is_none() {
+    let records = records().into_iter();
+    let records =
+        records.flat_map(|(name, address)| [(format!("{name}.back"), address), (name, address)]);
+    let nsd_server = Nsd::start(dir.path(), &records.collect::<Vec<_>>())?;
+    if nsd_server.is_none() {
         println!("skipped: nsd is not installed");
     }
-    pin(CLIENT_CPU)?;
-    type Question = fn(u16) -> String;
-    let kinds: [(&str, Question); 3] = [
+    pin_to_cpu(CLIENT_CPU)?;
+    type QueryFn = fn(u16) -> String;
+    let kinds: [(&str, QueryFn); 3] = [
         ("services", |n| format!("service-{n} A\n")),
         ("tasks of services", |n| format!("tasks.service-{n}.back A\n")),
         ("names without IPv6 address", |n| format!("service-{n} AAAA\n")),
     ];
-    for (kind, question) in kinds {
-        fs::write(&questions, (0..SERVICES).map(question).collect::<String>())?;
-        let (mut own, mut worked, mut others) = (vec![], vec![], vec![]);
+    for (kind, make_query) in kinds {
+        fs::write(&query_file, (0..SERVICES).map(make_query).collect::<String>())?;
+        let (mut qps, mut qps_per_cpu, mut nsd_qps) = (vec![], vec![], vec![]);
         for _ in 0..ROUNDS {
-            let (count, time) = ask(server, &questions)?;
-            own.push(count);
-            worked.push(count * SECONDS / time.as_secs_f64());
-            if let Some(peer) = &peer {
-                others.push(ask(peer.address, &questions)?.0);
+            let (count, time) = run_dnsperf(server, &query_file)?;
+            qps.push(count);
+            qps_per_cpu.push(count * SECONDS / time.as_secs_f64());
+            if let Some(nsd_server) = &nsd_server {
+                nsd_qps.push(run_dnsperf(nsd_server.address, &query_file)?.0);
             }
         }
-        let shares: Vec<f64> = own.iter().zip(&others).map(|(own, other)| own / other).collect();
-        print(&format!("answers on one processor, {kind}"), "1/s", 0, &own);
-        print(&format!("the same per second that it worked, {kind}"), "1/s", 0, &worked);
-        if peer.is_some() {
-            print(&format!("NSD's answers there, {kind}"), "1/s", 0, &others);
-            print(&format!("answers : NSD's, {kind}"), "", 2, &shares);
+        let ratios: Vec<f64> = qps.iter().zip(&nsd_qps).map(|(qps, nsd)| qps / nsd).collect();
+        print_metric(&format!("answers on one processor, {kind}"), "1/s", 0, &qps);
+        print_metric(
+            &format!("the same per second that it worked, {kind}"),
+            "1/s",
+            0,
+            &qps_per_cpu,
+        );
+        if nsd_server.is_some() {
+            print_metric(&format!("NSD's answers there, {kind}"), "1/s", 0, &nsd_qps);
+            print_metric(&format!("answers : NSD's, {kind}"), "", 2, &ratios);
         }
     }
     cancel.cancel();
-    serving.join().map_err(|_| "the resolver panicked")?
+    server_thread.join().map_err(|_| "the resolver panicked")?
 }
 
-fn run(udp: UdpSocket, tcp: TcpListener, until: CancellationToken) -> Outcome<()> {
-    pin(SERVER_CPU)?;
+fn run(udp: UdpSocket, tcp: TcpListener, shutdown: CancellationToken) -> BenchResult<()> {
+    pin_to_cpu(SERVER_CPU)?;
     let catalog = Catalog::default();
     for (id, name) in [("n1", "front"), ("n2", "back")] {
         catalog.set(id, zone(name));
@@ -87,43 +92,43 @@ fn run(udp: UdpSocket, tcp: TcpListener, until: CancellationToken) -> Outcome<()
     let networks = vec!["n1".to_owned(), "n2".to_owned()];
     let scope = Scope { networks, ..Scope::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(serve(udp, tcp, scope, catalog, Cache::default(), until))?)
+    Ok(runtime.block_on(serve(udp, tcp, scope, catalog, Cache::default(), shutdown))?)
 }
 
 fn zone(name: &str) -> Zone {
     let mut zone = Zone::new(name);
-    names().iter().for_each(|(name, address)| zone.insert(name, (*address).into()));
+    records().iter().for_each(|(name, address)| zone.insert(name, (*address).into()));
     zone
 }
 
 /// The names of services and of their tasks.
-fn names() -> Vec<(String, Ipv4Addr)> {
-    let mut names = vec![];
+fn records() -> Vec<(String, Ipv4Addr)> {
+    let mut records = vec![];
     for service in 0..SERVICES {
         let [high, low] = service.to_be_bytes();
-        names.push((format!("service-{service}"), Ipv4Addr::new(10, high, low, 1)));
+        records.push((format!("service-{service}"), Ipv4Addr::new(10, high, low, 1)));
         for task in 0..TASKS {
             let address = Ipv4Addr::new(10, high, low, 2 + task);
-            names.push((format!("tasks.service-{service}"), address));
+            records.push((format!("tasks.service-{service}"), address));
         }
     }
-    names
+    records
 }
 
-fn print(name: &str, unit: &str, digits: usize, values: &[f64]) {
+fn print_metric(name: &str, unit: &str, digits: usize, values: &[f64]) {
     let values: Vec<String> = values.iter().map(|value| format!("{value:.digits$}")).collect();
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
 /// Measures answers a second, and the processor time of this process meanwhile. Fails if an answer is missing or wrong.
-fn ask(server: SocketAddr, questions: &Path) -> Outcome<(f64, Duration)> {
+fn run_dnsperf(server: SocketAddr, query_file: &Path) -> BenchResult<(f64, Duration)> {
     let (address, port) = (server.ip().to_string(), server.port().to_string());
     let mut command = Command::new("dnsperf");
     let seconds = SECONDS.to_string();
     command.args(["-s", &address, "-p", &port, "-l", &seconds, "-c", "4", "-q", "100", "-d"]);
-    let begun = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)?);
-    let output = command.arg(questions).output()?;
-    let worked = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)?) - begun;
+    let cpu_start = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)?);
+    let output = command.arg(query_file).output()?;
+    let cpu_time = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)?) - cpu_start;
     let text = String::from_utf8_lossy(&output.stdout);
     let value = |key: &str| {
         let line = text.lines().find_map(|line| line.trim().strip_prefix(key));
@@ -137,11 +142,11 @@ fn ask(server: SocketAddr, questions: &Path) -> Outcome<(f64, Duration)> {
     {
         return Err(format!("not every question was answered:\n{text}").into());
     }
-    Ok((value("Queries per second:")?.parse()?, worked))
+    Ok((value("Queries per second:")?.parse()?, cpu_time))
 }
 
 /// Has the calling thread, and the threads that it starts, run on this processor only.
-fn pin(cpu: usize) -> nix::Result<()> {
+fn pin_to_cpu(cpu: usize) -> nix::Result<()> {
     let mut set = CpuSet::new();
     set.set(cpu)?;
     sched_setaffinity(Pid::from_raw(0), &set)

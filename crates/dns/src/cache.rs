@@ -13,13 +13,13 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use parking_lot::Mutex;
 
-use crate::answer::Transport;
+use crate::handler::Transport;
 use crate::message::{HEADER_BYTES, RecordFields, TRUNCATED_BIT, question, records};
 
 /// Most replies. They take some megabytes, and the containers of a node rarely use a thousand names.
 const MAX_ENTRIES: usize = 4096;
 /// Size of the largest reply that is cached. Larger ones are rare.
-const MAX_REPLY: usize = 4096;
+const MAX_REPLY_SIZE: usize = 4096;
 /// How long a reply is valid at most, whatever it says.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
@@ -37,8 +37,8 @@ struct Entry {
     reply: Vec<u8>,
     /// Offsets of the times to live in the reply, which have four bytes each.
     ttls: Vec<usize>,
-    since: Instant,
-    until: Instant,
+    inserted_at: Instant,
+    expires_at: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -63,12 +63,13 @@ impl Cache {
     ) -> Option<Vec<u8>> {
         let key = Key::new(upstreams, transport, query)?;
         let table = self.0.lock();
-        let entry = table.entries.get(&key).filter(|entry| now < entry.until)?;
+        let entry = table.entries.get(&key).filter(|entry| now < entry.expires_at)?;
         let mut reply = entry.reply.clone();
-        let age = u32::try_from(now.duration_since(entry.since).as_secs()).unwrap_or(u32::MAX);
-        for at in &entry.ttls {
-            let left = read_u32(&reply, *at)?.saturating_sub(age);
-            reply[*at..*at + 4].copy_from_slice(&left.to_be_bytes());
+        let age =
+            u32::try_from(now.duration_since(entry.inserted_at).as_secs()).unwrap_or(u32::MAX);
+        for offset in &entry.ttls {
+            let remaining = read_u32(&reply, *offset)?.saturating_sub(age);
+            reply[*offset..*offset + 4].copy_from_slice(&remaining.to_be_bytes());
         }
         // The reply gets the id and the name of this query: some clients check that the name has the same case.
         reply[..2].copy_from_slice(&query[..2]);
@@ -87,10 +88,13 @@ impl Cache {
         now: Instant,
     ) {
         let Some(key) = Key::new(upstreams, transport, query) else { return };
-        let same = question(reply)
-            .is_some_and(|theirs| question(query).is_some_and(|q| theirs.eq_ignore_ascii_case(q)));
-        let Some((ttls, validity)) = validity(reply).filter(|_| same) else { return };
-        let entry = Entry { reply: reply.to_vec(), ttls, since: now, until: now + validity };
+        let same_question = question(reply)
+            .is_some_and(|echoed| question(query).is_some_and(|q| echoed.eq_ignore_ascii_case(q)));
+        let Some((ttls, validity)) = cache_lifetime(reply).filter(|_| same_question) else {
+            return;
+        };
+        let entry =
+            Entry { reply: reply.to_vec(), ttls, inserted_at: now, expires_at: now + validity };
         self.0.lock().insert(key, entry, now);
     }
 }
@@ -102,7 +106,7 @@ impl Table {
         }
         self.order.push_back(key);
         while let Some(oldest) = self.order.front() {
-            let stale = self.entries.get(oldest).is_none_or(|entry| entry.until <= now);
+            let stale = self.entries.get(oldest).is_none_or(|entry| entry.expires_at <= now);
             if !stale && self.order.len() <= MAX_ENTRIES {
                 break;
             }
@@ -115,46 +119,46 @@ impl Table {
 impl Key {
     /// None unless the query has one question.
     fn new(upstreams: &Arc<[SocketAddr]>, transport: Transport, query: &[u8]) -> Option<Self> {
-        let name = question(query)?.len();
+        let question_len = question(query)?.len();
         let mut query = query.get(2..)?.to_vec();
-        query[HEADER_BYTES - 2..HEADER_BYTES - 2 + name].make_ascii_lowercase();
+        query[HEADER_BYTES - 2..HEADER_BYTES - 2 + question_len].make_ascii_lowercase();
         let over_tcp = transport == Transport::Tcp;
         Some(Self { upstreams: Arc::clone(upstreams), over_tcp, query })
     }
 }
 
-fn read_u32(message: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_be_bytes(message.get(at..at + 4)?.try_into().ok()?))
+fn read_u32(message: &[u8], offset: usize) -> Option<u32> {
+    Some(u32::from_be_bytes(message.get(offset..offset + 4)?.try_into().ok()?))
 }
 
 /// The offsets of a reply's times to live, and how long it is valid. None if it must not be cached.
-fn validity(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
+fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
     let code = reply.get(3)? & 0x0f;
-    let conclusive = code == ResponseCode::NoError.low() || code == ResponseCode::NXDomain.low();
-    if !conclusive || reply.len() > MAX_REPLY || reply[2] & TRUNCATED_BIT != 0 {
+    let is_cacheable = code == ResponseCode::NoError.low() || code == ResponseCode::NXDomain.low();
+    if !is_cacheable || reply.len() > MAX_REPLY_SIZE || reply[2] & TRUNCATED_BIT != 0 {
         return None;
     }
-    let answered = reply.get(6..8)? != [0, 0];
+    let has_answers = reply.get(6..8)? != [0, 0];
     let mut ttls = Vec::new();
-    let mut shortest: Option<u32> = None;
-    let mut denied_for: Option<u32> = None;
+    let mut min_ttl: Option<u32> = None;
+    let mut negative_ttl: Option<u32> = None;
     for record in records(reply)? {
-        let RecordFields { kind, ttl_at, rdata } = record;
+        let RecordFields { kind, ttl_offset, rdata } = record;
         // This record has flags in the place of the time to live.
         if kind == u16::from(RecordType::OPT) {
             continue;
         }
-        let ttl = read_u32(reply, ttl_at)?;
-        ttls.push(ttl_at);
-        shortest = Some(shortest.map_or(ttl, |s| s.min(ttl)));
+        let ttl = read_u32(reply, ttl_offset)?;
+        ttls.push(ttl_offset);
+        min_ttl = Some(min_ttl.map_or(ttl, |s| s.min(ttl)));
         if kind == u16::from(RecordType::SOA) {
-            denied_for = read_u32(rdata, rdata.len().checked_sub(4)?);
+            negative_ttl = read_u32(rdata, rdata.len().checked_sub(4)?);
         }
     }
-    let mut seconds = shortest?;
-    if !answered || code == ResponseCode::NXDomain.low() {
+    let mut seconds = min_ttl?;
+    if !has_answers || code == ResponseCode::NXDomain.low() {
         // The zone's SOA record says how long the name does not exist.
-        seconds = seconds.min(denied_for?);
+        seconds = seconds.min(negative_ttl?);
     }
     let validity = Duration::from_secs(seconds.into()).min(MAX_AGE);
     (!validity.is_zero()).then_some((ttls, validity))

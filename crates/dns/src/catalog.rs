@@ -25,8 +25,8 @@ pub struct Catalog {
 impl Catalog {
     /// Sets the zone of a network.
     pub fn set(&self, network_id: &str, zone: Zone) {
-        let own = zone.stacks().map(|(stack, own)| (stack.clone(), Arc::new(own.clone())));
-        let entry = Entry { stacks: Arc::new(own.collect()), zone: Arc::new(zone) };
+        let scoped = zone.stacks().map(|(stack, scoped)| (stack.clone(), Arc::new(scoped.clone())));
+        let entry = Entry { stacks: Arc::new(scoped.collect()), zone: Arc::new(zone) };
         self.table.rcu(|table| {
             let mut table = Table::clone(table);
             table.insert(network_id.to_owned(), entry.clone());
@@ -51,12 +51,12 @@ impl Catalog {
 
     /// The zones for a container of `stack` in these networks. The names of its own stack come before all others, and
     /// fallback names after them.
-    pub fn seen_from(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
+    pub fn visible_zones(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
         let entries = || network_ids.iter().filter_map(|id| table.get(id));
-        let own = entries().filter_map(|entry| entry.stacks.get(stack));
+        let scoped = entries().filter_map(|entry| entry.stacks.get(stack));
         let fallback = entries().filter_map(|entry| entry.stacks.get(FALLBACK_STACK));
-        own.chain(entries().map(|entry| &entry.zone)).chain(fallback).cloned().collect()
+        scoped.chain(entries().map(|entry| &entry.zone)).chain(fallback).cloned().collect()
     }
 
     /// Ids of the networks that have a zone.

@@ -14,14 +14,14 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::answer::{Transport, refusal, truncate};
+use crate::handler::{Transport, error_response, truncate};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, question};
 
 /// Time after which the next server is tried as well. The first answer counts.
-const NEXT_SERVER: Duration = Duration::from_millis(1200);
+const NEXT_SERVER_DELAY: Duration = Duration::from_millis(1200);
 
 /// How long all servers may take together. The C library of a client waits for five seconds.
-const TIMEOUT: Duration = Duration::from_millis(4500);
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
 
 /// Most servers that are tried for a query, as many as `/etc/resolv.conf` may have.
 const MAX_UPSTREAMS: usize = 3;
@@ -36,25 +36,25 @@ pub async fn forward(
     transport: Transport,
     upstreams: &[SocketAddr],
 ) -> Option<Vec<u8>> {
-    let end = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + FORWARD_TIMEOUT;
     let first = upstreams.iter().take(MAX_UPSTREAMS);
-    let mut servers: VecDeque<Server> = first.map(|upstream| (*upstream, transport)).collect();
-    let (mut asked, mut last) = (JoinSet::new(), None);
+    let mut servers: VecDeque<Upstream> = first.map(|upstream| (*upstream, transport)).collect();
+    let (mut in_flight, mut last_error) = (JoinSet::new(), None);
     loop {
         let server = servers.pop_front();
-        let until = match server {
+        let wait_until = match server {
             Some(server) => {
-                asked.spawn(exchange(query.to_vec(), server));
-                end.min(Instant::now() + NEXT_SERVER)
+                in_flight.spawn(exchange(query.to_vec(), server));
+                deadline.min(Instant::now() + NEXT_SERVER_DELAY)
             }
-            None => end,
+            None => deadline,
         };
-        let silent = match timeout_at(until, asked.join_next()).await {
+        let unresponsive = match timeout_at(wait_until, in_flight.join_next()).await {
             Ok(Some(Ok((_, Ok(reply))))) if !is_failure(&reply) => {
                 return truncate(reply, query, transport);
             }
             Ok(Some(Ok((_, Ok(reply))))) => {
-                last = Some(reply);
+                last_error = Some(reply);
                 None
             }
             Ok(Some(Ok((server, Err(error))))) => {
@@ -64,24 +64,25 @@ pub async fn forward(
             // The task has panicked. Other servers may answer.
             Ok(Some(Err(_))) => None,
             Ok(None) => break,
-            Err(_) if until == end => break,
+            Err(_) if wait_until == deadline => break,
             Err(_) => server,
         };
-        if let Some((upstream, Transport::Udp)) = silent {
+        if let Some((upstream, Transport::Udp)) = unresponsive {
             servers.push_back((upstream, Transport::Tcp));
         }
     }
-    last.and_then(|reply| truncate(reply, query, transport))
-        .or_else(|| refusal(query, ResponseCode::ServFail))
+    last_error
+        .and_then(|reply| truncate(reply, query, transport))
+        .or_else(|| error_response(query, ResponseCode::ServFail))
 }
 
 /// A server and the transport to it.
-type Server = (SocketAddr, Transport);
+type Upstream = (SocketAddr, Transport);
 
-async fn exchange(query: Vec<u8>, server: Server) -> (Server, std::io::Result<Vec<u8>>) {
+async fn exchange(query: Vec<u8>, server: Upstream) -> (Upstream, std::io::Result<Vec<u8>>) {
     let reply = match server {
-        (upstream, Transport::Udp) => over_udp(&query, upstream).await,
-        (upstream, Transport::Tcp) => over_tcp(&query, upstream).await,
+        (upstream, Transport::Udp) => query_udp(&query, upstream).await,
+        (upstream, Transport::Tcp) => query_tcp(&query, upstream).await,
     };
     (server, reply)
 }
@@ -92,33 +93,33 @@ fn is_failure(reply: &[u8]) -> bool {
 }
 
 /// Each query has a random port and id, so that a forged reply would have to guess both.
-async fn over_udp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8>> {
+async fn query_udp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8>> {
     let local: SocketAddr = match upstream {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = UdpSocket::bind(local).await?;
     socket.connect(upstream).await?;
-    let sent = with_id(query, rand::random());
-    socket.send(&sent).await?;
+    let request = with_id(query, rand::random());
+    socket.send(&request).await?;
     let mut buffer = vec![0; MAX_DATAGRAM];
     loop {
         let size = socket.recv(&mut buffer).await?;
-        if is_reply_to(&buffer[..size], &sent) {
-            return Ok(with_id(&buffer[..size], id_of(query)));
+        if is_reply_to(&buffer[..size], &request) {
+            return Ok(with_id(&buffer[..size], message_id(query)));
         }
     }
 }
 
-async fn over_tcp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8>> {
+async fn query_tcp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(upstream).await?;
-    let sent = with_id(query, rand::random());
-    write_message(&mut stream, &sent).await?;
+    let request = with_id(query, rand::random());
+    write_message(&mut stream, &request).await?;
     let reply = read_message(&mut stream).await?;
-    if !is_reply_to(&reply, &sent) {
+    if !is_reply_to(&reply, &request) {
         return Err(std::io::Error::other("upstream answered another question"));
     }
-    Ok(with_id(&reply, id_of(query)))
+    Ok(with_id(&reply, message_id(query)))
 }
 
 /// Reads a message of DNS over TCP, which has its length before it.
@@ -139,7 +140,7 @@ pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> std
     stream.write_all(&framed).await
 }
 
-fn id_of(message: &[u8]) -> u16 {
+fn message_id(message: &[u8]) -> u16 {
     u16::from_be_bytes([message[0], message[1]])
 }
 
@@ -151,11 +152,14 @@ fn with_id(message: &[u8], id: u16) -> Vec<u8> {
 
 /// Whether this is a response with the same id to the same question. Failures may lack the question.
 fn is_reply_to(reply: &[u8], query: &[u8]) -> bool {
-    if reply.len() < HEADER_BYTES || reply[2] & RESPONSE_BIT == 0 || id_of(reply) != id_of(query) {
+    if reply.len() < HEADER_BYTES
+        || reply[2] & RESPONSE_BIT == 0
+        || message_id(reply) != message_id(query)
+    {
         return false;
     }
     match (question(reply), question(query)) {
-        (Some(theirs), Some(ours)) => theirs.eq_ignore_ascii_case(ours),
+        (Some(actual), Some(expected)) => actual.eq_ignore_ascii_case(expected),
         (None, _) => is_failure(reply),
         (Some(_), None) => false,
     }

@@ -1,5 +1,5 @@
 //! The resolver that a container has at 127.0.0.11. It answers names of the container's networks from memory and forwards all
-//! other queries. It runs in a process of its own (`swarmd-names`), which keeps running when the daemon is restarted. The agent
+//! other queries. It runs in a process of its own (`swarmd-dns`), which keeps running when the daemon is restarted. The agent
 //! starts that process, opens the sockets inside of the containers' namespaces and hands them over.
 //!
 //! The agent also decides which names exist: it makes a [`Zone`] for each network and sends it.
@@ -19,12 +19,12 @@
 //! - [`stub`]: looks up a name as a container's program does.
 #![forbid(unsafe_code)]
 
-pub mod answer;
 pub mod cache;
 pub mod catalog;
 pub mod client;
 pub mod forward;
-pub mod host_names;
+pub mod handler;
+pub mod host_config;
 pub mod lookup;
 mod message;
 pub mod process;
@@ -38,7 +38,7 @@ pub mod zone;
 
 pub use cache::Cache;
 pub use catalog::Catalog;
-pub use lookup::{Answer, SrvTarget, lookup};
+pub use lookup::{LookupResult, SrvTarget, lookup};
 pub use resolver::{Scope, ServeError, serve};
 pub use stub::resolve;
-pub use zone::{Change, Claim, FALLBACK_STACK, Server, Zone, normalised};
+pub use zone::{Claim, FALLBACK_STACK, SrvRecord, Zone, ZoneChange, normalize_name};

@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use hickory_proto::rr::{Name, RecordType};
 
-use crate::zone::{Server, Zone};
+use crate::zone::{SrvRecord, Zone};
 
 /// The answer to one query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum LookupResult {
     /// Addresses of the queried family, at least one.
     Addresses(Vec<IpAddr>),
     /// The name of an address, as `<name>.<network>`.
-    Pointer(String),
+    Ptr(String),
     /// The targets of an SRV query, at least one.
-    Servers(Vec<SrvTarget>),
+    Srv(Vec<SrvTarget>),
     /// The name exists, but has no records of the queried type. Such queries are not forwarded: AAAA queries for services
     /// without IPv6 would all go to upstream servers.
-    Empty,
+    NoData,
     /// The name does not exist, and belongs to the cluster: it is not forwarded.
-    Denied,
+    NxDomain,
     /// The name does not belong to the cluster.
     Unknown,
 }
@@ -40,29 +40,33 @@ pub struct SrvTarget {
 ///
 /// The whole name is looked up in all zones first. Then `a.b.c` is looked up as `a.b` in the network `c`, and as `a` in the
 /// network `b.c`: names of services and of networks may have dots. SRV queries have the form `_port._protocol.<name>`.
-pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> Answer {
+pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     if kind == RecordType::PTR {
-        return pointer(zones, &name);
+        return lookup_ptr(zones, &name);
     }
     if name.starts_with('_') {
-        return servers(zones, &name, kind);
+        return lookup_srv(zones, &name, kind);
     }
-    match addresses(zones, &name) {
-        None => Answer::Unknown,
+    match lookup_addresses(zones, &name) {
+        None => LookupResult::Unknown,
         Some(addresses) => {
-            let wanted: Vec<IpAddr> =
-                addresses.iter().copied().filter(|a| is_of(kind, *a)).collect();
-            if wanted.is_empty() { Answer::Empty } else { Answer::Addresses(wanted) }
+            let matching: Vec<IpAddr> =
+                addresses.iter().copied().filter(|a| matches_record_type(kind, *a)).collect();
+            if matching.is_empty() {
+                LookupResult::NoData
+            } else {
+                LookupResult::Addresses(matching)
+            }
         }
     }
 }
 
 /// Returns the addresses of a service or task, or else those of the attached containers with the best claim to the name.
-fn addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
-    let found = find(zones, name, Zone::addresses);
+fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
+    let entry = find(zones, name, Zone::addresses);
     // A service does not own its fallback names, so they must not take an attached container's traffic.
-    if let Some((_, addresses)) = found.filter(|(zone, _)| !zone.is_fallback()) {
+    if let Some((_, addresses)) = entry.filter(|(zone, _)| !zone.is_fallback()) {
         return Some(addresses);
     }
     let claims = zones.iter().filter_map(|zone| {
@@ -70,7 +74,7 @@ fn addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
         zone.attached(name).or_else(|| zone.attached(unqualified()?))
     });
     let best = claims.min_by_key(|claim| claim.rank).map(|claim| claim.addresses.as_slice());
-    best.or(found.map(|(_, addresses)| addresses))
+    best.or(entry.map(|(_, addresses)| addresses))
 }
 
 /// The result of `get` in the first zone that has the name, and that zone.
@@ -79,39 +83,43 @@ fn find<'z, T: ?Sized>(
     name: &str,
     get: fn(&'z Zone, &str) -> Option<&'z T>,
 ) -> Option<(&'z Zone, &'z T)> {
-    let within = |zone: &'z Arc<Zone>, name: &str| get(zone, name).map(|found| (&**zone, found));
-    if let Some(found) = zones.iter().find_map(|zone| within(zone, name)) {
-        return Some(found);
+    let find_in_zone =
+        |zone: &'z Arc<Zone>, name: &str| get(zone, name).map(|entry| (&**zone, entry));
+    if let Some(entry) = zones.iter().find_map(|zone| find_in_zone(zone, name)) {
+        return Some(entry);
     }
     name.rmatch_indices('.').find_map(|(dot, _)| {
         let (host, network) = (&name[..dot], &name[dot + 1..]);
-        zones.iter().filter(|zone| zone.network() == network).find_map(|zone| within(zone, host))
+        zones
+            .iter()
+            .filter(|zone| zone.network() == network)
+            .find_map(|zone| find_in_zone(zone, host))
     })
 }
 
-fn servers(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> Answer {
-    if let Some((zone, servers)) = find(zones, name, Zone::servers) {
-        let target = |server: &Server| SrvTarget {
+fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
+    if let Some((zone, servers)) = find(zones, name, Zone::srv_records) {
+        let target = |server: &SrvRecord| SrvTarget {
             host: format!("{}.{}", server.host, zone.network()),
             port: server.port,
             addresses: zone.addresses(&server.host).unwrap_or_default().to_vec(),
         };
         return match kind {
             RecordType::SRV | RecordType::ANY => {
-                Answer::Servers(servers.iter().map(target).collect())
+                LookupResult::Srv(servers.iter().map(target).collect())
             }
-            _ => Answer::Empty,
+            _ => LookupResult::NoData,
         };
     }
     // A port that a service does not have exists nowhere else.
     let service = name.splitn(3, '.').nth(2);
-    match service.and_then(|service| addresses(zones, service)) {
-        Some(_) => Answer::Denied,
-        None => Answer::Unknown,
+    match service.and_then(|service| lookup_addresses(zones, service)) {
+        Some(_) => LookupResult::NxDomain,
+        None => LookupResult::Unknown,
     }
 }
 
-fn is_of(kind: RecordType, address: IpAddr) -> bool {
+fn matches_record_type(kind: RecordType, address: IpAddr) -> bool {
     match kind {
         RecordType::A => address.is_ipv4(),
         RecordType::AAAA => address.is_ipv6(),
@@ -120,13 +128,14 @@ fn is_of(kind: RecordType, address: IpAddr) -> bool {
     }
 }
 
-fn pointer(zones: &[Arc<Zone>], name: &str) -> Answer {
-    let Some(address) = arpa_address(name) else { return Answer::Unknown };
-    let named = |zone: &Arc<Zone>| Some(format!("{}.{}", zone.name_of(address)?, zone.network()));
-    match zones.iter().find_map(named) {
-        Some(name) => Answer::Pointer(name),
-        None if zones.iter().any(|zone| zone.contains(address)) => Answer::Denied,
-        None => Answer::Unknown,
+fn lookup_ptr(zones: &[Arc<Zone>], name: &str) -> LookupResult {
+    let Some(address) = arpa_address(name) else { return LookupResult::Unknown };
+    let qualified_name =
+        |zone: &Arc<Zone>| Some(format!("{}.{}", zone.reverse_lookup(address)?, zone.network()));
+    match zones.iter().find_map(qualified_name) {
+        Some(name) => LookupResult::Ptr(name),
+        None if zones.iter().any(|zone| zone.contains(address)) => LookupResult::NxDomain,
+        None => LookupResult::Unknown,
     }
 }
 
@@ -141,7 +150,7 @@ fn arpa_address(name: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::zone::{Change, Claim, FALLBACK_STACK};
+    use crate::zone::{Claim, FALLBACK_STACK, ZoneChange};
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()
@@ -153,8 +162,8 @@ mod tests {
         front.insert("tasks.web", ip("10.0.1.3"));
         front.insert("tasks.web", ip("10.0.1.4"));
         front.insert_reverse(ip("10.0.1.3"), "web.1.abc");
-        front.insert_server("_http._tcp.web", "web", 80);
-        front.insert_server("_http._tcp.tasks.web", "web.1.abc", 80);
+        front.insert_srv("_http._tcp.web", "web", 80);
+        front.insert_srv("_http._tcp.tasks.web", "web.1.abc", 80);
         front.insert("web.1.abc", ip("10.0.1.3"));
         front.insert_subnet("10.0.1.0/24".parse().unwrap());
         front.declare("soon");
@@ -165,38 +174,38 @@ mod tests {
         vec![Arc::new(front), Arc::new(back)]
     }
 
-    fn addresses(list: &[&str]) -> Answer {
-        Answer::Addresses(list.iter().map(|a| ip(a)).collect())
+    fn addresses(list: &[&str]) -> LookupResult {
+        LookupResult::Addresses(list.iter().map(|a| ip(a)).collect())
     }
 
     #[test]
-    fn a_name_is_found_whatever_its_case_and_final_dot() {
+    fn ignores_case_and_trailing_dot() {
         for name in ["web", "WEB", "Web."] {
             assert_eq!(lookup(&zones(), name, RecordType::A), addresses(&["10.0.1.2"]), "{name}");
         }
     }
 
     #[test]
-    fn the_first_network_that_knows_a_name_answers_it() {
+    fn first_matching_network_takes_precedence() {
         assert_eq!(lookup(&zones(), "web", RecordType::A), addresses(&["10.0.1.2"]));
-        let turned: Vec<_> = zones().into_iter().rev().collect();
-        assert_eq!(lookup(&turned, "web", RecordType::A), addresses(&["10.0.2.9"]));
+        let reversed: Vec<_> = zones().into_iter().rev().collect();
+        assert_eq!(lookup(&reversed, "web", RecordType::A), addresses(&["10.0.2.9"]));
     }
 
     #[test]
-    fn an_attached_container_shadows_no_service_and_no_older_claim_in_any_network() {
+    fn attachment_does_not_shadow_service_or_older_claim() {
         let zone = |network: &str, rank, address: &str| {
             let claim = Claim { rank, addresses: vec![ip(address)] };
             let attached = ["db", "db.back.eu", "cache"].map(|n| (n.into(), Some(claim.clone())));
             let mut zone = Zone::new(network);
-            zone.apply(Change { attached: attached.into(), ..Change::default() });
+            zone.apply(ZoneChange { attached: attached.into(), ..ZoneChange::default() });
             Arc::new(zone)
         };
         let attached = vec![zone("shared", 9, "10.0.9.9"), zone("old", 3, "10.0.3.3")];
         let names = vec![("cache".into(), Some(vec![ip("10.0.9.8")]))];
-        let stacks = vec![(FALLBACK_STACK.into(), Change { names, ..Change::default() })];
+        let stacks = vec![(FALLBACK_STACK.into(), ZoneChange { names, ..ZoneChange::default() })];
         let mut shared = Zone::new("shared");
-        shared.apply(Change { stacks, ..Change::default() });
+        shared.apply(ZoneChange { stacks, ..ZoneChange::default() });
         let fallback = shared.stacks().map(|(_, zone)| Arc::new(zone.clone())).collect();
         let zones = [attached, zones(), fallback].concat();
         for (name, address) in [
@@ -210,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_qualified_by_its_network_is_looked_up_in_that_network_only() {
+    fn qualified_name_is_restricted_to_its_network() {
         let zones = zones();
         assert_eq!(lookup(&zones, "web.back.eu", RecordType::A), addresses(&["10.0.2.9"]));
         assert_eq!(lookup(&zones, "web.shop_front", RecordType::A), addresses(&["10.0.1.2"]));
@@ -218,49 +227,53 @@ mod tests {
             lookup(&zones, "tasks.web.SHOP_front", RecordType::A),
             addresses(&["10.0.1.3", "10.0.1.4"])
         );
-        assert_eq!(lookup(&zones, "db.shop_front", RecordType::A), Answer::Unknown);
-        assert_eq!(lookup(&zones, "web.other", RecordType::A), Answer::Unknown);
+        assert_eq!(lookup(&zones, "db.shop_front", RecordType::A), LookupResult::Unknown);
+        assert_eq!(lookup(&zones, "web.other", RecordType::A), LookupResult::Unknown);
     }
 
     #[test]
-    fn a_known_name_without_the_asked_type_is_empty_not_unknown() {
+    fn missing_record_type_returns_nodata() {
         let zones = zones();
-        assert_eq!(lookup(&zones, "web", RecordType::AAAA), Answer::Empty);
-        assert_eq!(lookup(&zones, "web", RecordType::MX), Answer::Empty);
-        assert_eq!(lookup(&zones, "six", RecordType::A), Answer::Empty);
+        assert_eq!(lookup(&zones, "web", RecordType::AAAA), LookupResult::NoData);
+        assert_eq!(lookup(&zones, "web", RecordType::MX), LookupResult::NoData);
+        assert_eq!(lookup(&zones, "six", RecordType::A), LookupResult::NoData);
         assert_eq!(lookup(&zones, "six", RecordType::AAAA), addresses(&["fd00::6"]));
-        assert_eq!(lookup(&zones, "soon", RecordType::A), Answer::Empty);
+        assert_eq!(lookup(&zones, "soon", RecordType::A), LookupResult::NoData);
     }
 
     #[test]
-    fn an_address_points_back_to_its_task_and_network() {
+    fn ptr_lookup_returns_task_and_network() {
         assert_eq!(
             lookup(&zones(), "3.1.0.10.in-addr.arpa.", RecordType::PTR),
-            Answer::Pointer("web.1.abc.shop_front".into())
+            LookupResult::Ptr("web.1.abc.shop_front".into())
         );
-        let nobody = lookup(&zones(), "77.1.0.10.in-addr.arpa", RecordType::PTR);
-        assert_eq!(nobody, Answer::Denied, "an address of the network that has no name");
+        let unassigned = lookup(&zones(), "77.1.0.10.in-addr.arpa", RecordType::PTR);
+        assert_eq!(
+            unassigned,
+            LookupResult::NxDomain,
+            "an address of the network that has no name"
+        );
         for name in ["9.9.9.9.in-addr.arpa", "1.0.10.in-addr.arpa", "web"] {
-            assert_eq!(lookup(&zones(), name, RecordType::PTR), Answer::Unknown, "{name}");
+            assert_eq!(lookup(&zones(), name, RecordType::PTR), LookupResult::Unknown, "{name}");
         }
     }
 
     #[test]
-    fn a_port_of_a_service_is_where_the_service_or_its_tasks_are() {
+    fn srv_lookup_returns_service_or_task_targets() {
         let zones = zones();
-        let place = |host: &str, address: &str| {
+        let srv = |host: &str, address: &str| {
             let addresses = vec![ip(address)];
-            Answer::Servers(vec![SrvTarget { host: host.into(), port: 80, addresses }])
+            LookupResult::Srv(vec![SrvTarget { host: host.into(), port: 80, addresses }])
         };
         for name in ["_http._tcp.web", "_HTTP._tcp.Web.shop_front."] {
-            let found = lookup(&zones, name, RecordType::SRV);
-            assert_eq!(found, place("web.shop_front", "10.0.1.2"), "{name}");
+            let actual = lookup(&zones, name, RecordType::SRV);
+            assert_eq!(actual, srv("web.shop_front", "10.0.1.2"), "{name}");
         }
         let tasks = lookup(&zones, "_http._tcp.tasks.web", RecordType::SRV);
-        assert_eq!(tasks, place("web.1.abc.shop_front", "10.0.1.3"));
-        assert_eq!(lookup(&zones, "_http._tcp.web", RecordType::A), Answer::Empty);
-        assert_eq!(lookup(&zones, "web", RecordType::SRV), Answer::Empty);
-        assert_eq!(lookup(&zones, "_ftp._tcp.web", RecordType::SRV), Answer::Denied);
-        assert_eq!(lookup(&zones, "_sip._udp.example.com", RecordType::SRV), Answer::Unknown);
+        assert_eq!(tasks, srv("web.1.abc.shop_front", "10.0.1.3"));
+        assert_eq!(lookup(&zones, "_http._tcp.web", RecordType::A), LookupResult::NoData);
+        assert_eq!(lookup(&zones, "web", RecordType::SRV), LookupResult::NoData);
+        assert_eq!(lookup(&zones, "_ftp._tcp.web", RecordType::SRV), LookupResult::NxDomain);
+        assert_eq!(lookup(&zones, "_sip._udp.example.com", RecordType::SRV), LookupResult::Unknown);
     }
 }

@@ -10,13 +10,13 @@ pub(crate) const RESPONSE_BIT: u8 = 0x80;
 pub(crate) const TRUNCATED_BIT: u8 = 0x02;
 
 /// Size of the fields between the name and the data of a record: type, class, time to live, length.
-const RECORD_HEAD: usize = 10;
+const RECORD_HEADER_BYTES: usize = 10;
 
 /// The fields of a record.
 pub(crate) struct RecordFields<'a> {
     pub(crate) kind: u16,
     /// Offset of the time to live, which has four bytes.
-    pub(crate) ttl_at: usize,
+    pub(crate) ttl_offset: usize,
     pub(crate) rdata: &'a [u8],
 }
 
@@ -25,12 +25,12 @@ pub(crate) fn question(message: &[u8]) -> Option<&[u8]> {
     if message.get(4..6)? == [0, 0] {
         return None;
     }
-    let mut at = HEADER_BYTES;
+    let mut offset = HEADER_BYTES;
     loop {
-        match *message.get(at)? {
-            0 => return message.get(HEADER_BYTES..at + 5),
+        match *message.get(offset)? {
+            0 => return message.get(HEADER_BYTES..offset + 5),
             // The first name of a message is never compressed.
-            length if length < 64 => at += usize::from(length) + 1,
+            length if length < 64 => offset += usize::from(length) + 1,
             _ => return None,
         }
     }
@@ -41,32 +41,32 @@ pub(crate) fn records(message: &[u8]) -> Option<Vec<RecordFields<'_>>> {
     if message.get(4..6)? != [0, 1] {
         return None;
     }
-    let mut at = HEADER_BYTES + question(message)?.len();
+    let mut offset = HEADER_BYTES + question(message)?.len();
     let count: usize = (6..HEADER_BYTES)
         .step_by(2)
         .map(|field| usize::from(u16::from_be_bytes([message[field], message[field + 1]])))
         .sum();
     let mut records = Vec::new();
     for _ in 0..count {
-        let head_at = after_name(message, at)?;
-        let head = message.get(head_at..head_at + RECORD_HEAD)?;
-        let length = usize::from(u16::from_be_bytes([head[8], head[9]]));
-        let data_at = head_at + RECORD_HEAD;
-        let rdata = message.get(data_at..data_at + length)?;
-        let kind = u16::from_be_bytes([head[0], head[1]]);
-        records.push(RecordFields { kind, ttl_at: head_at + 4, rdata });
-        at = data_at + length;
+        let header_offset = skip_name(message, offset)?;
+        let header = message.get(header_offset..header_offset + RECORD_HEADER_BYTES)?;
+        let length = usize::from(u16::from_be_bytes([header[8], header[9]]));
+        let data_offset = header_offset + RECORD_HEADER_BYTES;
+        let rdata = message.get(data_offset..data_offset + length)?;
+        let kind = u16::from_be_bytes([header[0], header[1]]);
+        records.push(RecordFields { kind, ttl_offset: header_offset + 4, rdata });
+        offset = data_offset + length;
     }
     Some(records)
 }
 
-fn after_name(message: &[u8], mut at: usize) -> Option<usize> {
+fn skip_name(message: &[u8], mut offset: usize) -> Option<usize> {
     loop {
-        match *message.get(at)? {
-            0 => return Some(at + 1),
-            length if length < 64 => at += usize::from(length) + 1,
+        match *message.get(offset)? {
+            0 => return Some(offset + 1),
+            length if length < 64 => offset += usize::from(length) + 1,
             // A pointer ends the name.
-            length if length >= 192 => return Some(at + 2),
+            length if length >= 192 => return Some(offset + 2),
             _ => return None,
         }
     }

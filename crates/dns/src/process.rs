@@ -1,4 +1,4 @@
-//! The process `swarmd-names`: the names of a node's networks, and the resolvers and proxies of all its containers. It goes on
+//! The process `swarmd-dns`: the names of a node's networks, and the resolvers and proxies of all its containers. It goes on
 //! while no daemon runs, and ends only when one requests it.
 
 mod listen;
@@ -22,49 +22,49 @@ use tokio_util::task::TaskTracker;
 
 use crate::cache::Cache;
 use crate::catalog::Catalog;
-use crate::protocol::{Answer, Program, Request, Status, Work};
+use crate::protocol::{BinaryId, Request, Response, Status, WorkerSpec};
 use crate::proxy_protocol::relay;
-use crate::resolver::{questions, serve};
-use crate::zone::{Change, Zone};
+use crate::resolver::{query_count, serve};
+use crate::zone::{Zone, ZoneChange};
 
 /// Most threads. One gives about a hundred thousand answers a second, and containers need the other processors.
 const MAX_THREADS: usize = 4;
 
 /// The state of the process, which all threads share.
 pub(crate) struct Process {
-    program: Program,
+    binary_id: BinaryId,
     catalog: Catalog,
     cache: Cache,
-    editions: Mutex<BTreeMap<String, u64>>,
-    running: Mutex<BTreeMap<String, Running>>,
+    zone_versions: Mutex<BTreeMap<String, u64>>,
+    workers: Mutex<BTreeMap<String, Worker>>,
     connections: Mutex<Connections>,
     runtime: Handle,
     tasks: TaskTracker,
     /// Ends the process when the queries in progress are answered.
     stop: CancellationToken,
     /// Ends the process at once.
-    end: CancellationToken,
+    abort: CancellationToken,
 }
 
 /// Work that is being done.
-struct Running {
-    work: Work,
+struct Worker {
+    spec: WorkerSpec,
     /// Copies for the next process.
-    files: [OwnedFd; 2],
+    fds: [OwnedFd; 2],
     /// Ends the work when the queries in progress are answered.
     stop: CancellationToken,
     /// Ends the work at once.
-    end: CancellationToken,
+    abort: CancellationToken,
 }
 
 /// The agent's connections, by numbers that are never used again.
 #[derive(Default)]
 struct Connections {
-    last: u64,
+    last_id: u64,
     open: HashMap<u64, UnixStream>,
 }
 
-type WorkFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error + Send + Sync>>> + Send>>;
+type WorkerFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error + Send + Sync>>> + Send>>;
 
 /// Serves the daemon, whose requests come by the socket `path`, until it requests the end. Blocks.
 pub fn run(path: &Path) -> io::Result<()> {
@@ -72,26 +72,26 @@ pub fn run(path: &Path) -> io::Result<()> {
     let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
     let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     let process = Arc::new(Process {
-        program: Program::at(Path::new("/proc/self/exe"))?,
+        binary_id: BinaryId::from_path(Path::new("/proc/self/exe"))?,
         catalog: Catalog::default(),
         cache: Cache::default(),
-        editions: Mutex::default(),
-        running: Mutex::default(),
+        zone_versions: Mutex::default(),
+        workers: Mutex::default(),
         connections: Mutex::default(),
         runtime: runtime.handle().clone(),
         tasks: TaskTracker::new(),
         stop: CancellationToken::new(),
-        end: CancellationToken::new(),
+        abort: CancellationToken::new(),
     });
-    let listener = swarm_ipc::listen(path)?;
-    let accepting = process.clone();
+    let listener = swarm_supervisor::listen(path)?;
+    let server = process.clone();
     thread::Builder::new().name("listen".to_owned()).spawn(move || {
-        listen::listen(&listener, &accepting);
+        listen::listen(&listener, &server);
     })?;
     runtime.block_on(process.stop.cancelled());
     // No daemon may connect any more.
     std::fs::remove_file(path)?;
-    runtime.block_on(process.end.run_until_cancelled(process.tasks.wait()));
+    runtime.block_on(process.abort.run_until_cancelled(process.tasks.wait()));
     runtime.shutdown_background();
     Ok(())
 }
@@ -99,8 +99,8 @@ pub fn run(path: &Path) -> io::Result<()> {
 /// Raises the limit of open files to what the system allows. The usual limit is a thousand, and each container and each
 /// connection of a proxy need two files.
 fn raise_file_limit() -> io::Result<()> {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    Ok(setrlimit(Resource::RLIMIT_NOFILE, most, most)?)
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?)
 }
 
 impl Process {
@@ -108,32 +108,32 @@ impl Process {
     pub fn handle(
         self: &Arc<Self>,
         request: Request,
-        files: Vec<OwnedFd>,
-    ) -> (Answer, Vec<OwnedFd>) {
-        let mut answer = Answer::default();
-        let done = match request {
+        fds: Vec<OwnedFd>,
+    ) -> (Response, Vec<OwnedFd>) {
+        let mut response = Response::default();
+        let result = match request {
             Request::Status => {
-                answer.status = Some(self.status());
+                response.status = Some(self.status());
                 Ok(Vec::new())
             }
-            Request::Zone { network, edition, zone } => {
+            Request::Zone { network, version, zone } => {
                 self.catalog.set(&network, zone);
-                self.editions.lock().insert(network, edition);
+                self.zone_versions.lock().insert(network, version);
                 Ok(Vec::new())
             }
-            Request::Change { network, before, edition, change } => {
-                self.change(network, (before, edition), change).map(|()| Vec::new())
+            Request::Change { network, base_version, version, change } => {
+                self.update_zone(network, (base_version, version), change).map(|()| Vec::new())
             }
             Request::Remove { network } => {
                 self.catalog.remove(&network);
-                self.editions.lock().remove(&network);
+                self.zone_versions.lock().remove(&network);
                 Ok(Vec::new())
             }
-            Request::Serve { task, work } => self.serve(task, work, files).map(|()| Vec::new()),
+            Request::Serve { task, spec } => self.serve(task, spec, fds).map(|()| Vec::new()),
             Request::Sockets { task } => self.sockets(&task),
-            Request::Forget { task, now } => {
-                if let Some(running) = self.running.lock().remove(&task) {
-                    running.stop(now);
+            Request::StopWorker { task, now } => {
+                if let Some(worker) = self.workers.lock().remove(&task) {
+                    worker.stop(now);
                 }
                 Ok(Vec::new())
             }
@@ -142,87 +142,98 @@ impl Process {
                 Ok(Vec::new())
             }
         };
-        let files = done.unwrap_or_else(|error| {
-            answer.refused = Some(error.to_string());
+        let fds = result.unwrap_or_else(|error| {
+            response.error = Some(error.to_string());
             Vec::new()
         });
-        (answer, files)
+        (response, fds)
     }
 
-    fn change(
+    fn update_zone(
         &self,
         network: String,
-        (before, edition): (u64, u64),
-        change: Change,
+        (base_version, version): (u64, u64),
+        change: ZoneChange,
     ) -> io::Result<()> {
-        let mut editions = self.editions.lock();
-        let known = self.catalog.zones(std::slice::from_ref(&network)).pop();
-        let known = known.filter(|_| editions.get(&network) == Some(&before));
-        let known = known.ok_or_else(|| io::Error::other(format!("other names of {network}")))?;
-        let mut zone = Zone::clone(&known);
+        let mut zone_versions = self.zone_versions.lock();
+        let existing = self.catalog.zones(std::slice::from_ref(&network)).pop();
+        let existing = existing.filter(|_| zone_versions.get(&network) == Some(&base_version));
+        let existing =
+            existing.ok_or_else(|| io::Error::other(format!("other names of {network}")))?;
+        let mut zone = Zone::clone(&existing);
         zone.apply(change);
         self.catalog.set(&network, zone);
-        editions.insert(network, edition);
+        zone_versions.insert(network, version);
         Ok(())
     }
 
     fn status(&self) -> Status {
-        let running = self.running.lock();
-        let tasks = running.iter().map(|(task, running)| (task.clone(), running.work.clone()));
+        let workers = self.workers.lock();
+        let tasks = workers.iter().map(|(task, worker)| (task.clone(), worker.spec.clone()));
         let tasks = tasks.collect();
         Status {
-            program: self.program,
-            networks: self.editions.lock().clone(),
+            binary_id: self.binary_id,
+            networks: self.zone_versions.lock().clone(),
             tasks,
-            questions: questions(),
+            query_count: query_count(),
         }
     }
 
     /// Starts work, in place of earlier work of the same name.
-    fn serve(self: &Arc<Self>, task: String, work: Work, files: Vec<OwnedFd>) -> io::Result<()> {
-        let Ok(files) = <[OwnedFd; 2]>::try_from(files) else {
+    fn serve(
+        self: &Arc<Self>,
+        task: String,
+        spec: WorkerSpec,
+        fds: Vec<OwnedFd>,
+    ) -> io::Result<()> {
+        let Ok(fds) = <[OwnedFd; 2]>::try_from(fds) else {
             return Err(io::Error::other("want two files with the work"));
         };
-        let (stop, end) = (CancellationToken::new(), CancellationToken::new());
-        let copies = (files[0].try_clone()?, files[1].try_clone()?);
-        let future = self.future(work.clone(), copies, stop.clone());
-        let (process, id, own) = (self.clone(), task.clone(), end.clone());
-        let until_end = async move {
-            if let Some(Err(error)) = own.run_until_cancelled(future).await {
-                process.remove_failed(&id, &own, &*error);
+        let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
+        let copies = (fds[0].try_clone()?, fds[1].try_clone()?);
+        let future = self.worker_future(spec.clone(), copies, stop.clone());
+        let (process, id, token) = (self.clone(), task.clone(), abort.clone());
+        let run_worker = async move {
+            if let Some(Err(error)) = token.run_until_cancelled(future).await {
+                process.remove_failed(&id, &token, &*error);
             }
         };
-        let mut running = self.running.lock();
-        if let Some(before) = running.insert(task, Running { work, files, stop, end }) {
-            before.stop(false);
+        let mut workers = self.workers.lock();
+        if let Some(previous) = workers.insert(task, Worker { spec, fds, stop, abort }) {
+            previous.stop(false);
         }
-        self.tasks.spawn_on(until_end, &self.runtime);
+        self.tasks.spawn_on(run_worker, &self.runtime);
         Ok(())
     }
 
-    fn future(&self, work: Work, files: (OwnedFd, OwnedFd), stop: CancellationToken) -> WorkFuture {
+    fn worker_future(
+        &self,
+        spec: WorkerSpec,
+        fds: (OwnedFd, OwnedFd),
+        stop: CancellationToken,
+    ) -> WorkerFuture {
         let (catalog, cache) = (self.catalog.clone(), self.cache.clone());
-        match work {
-            Work::Names(scope) => Box::pin(async move {
-                let (udp, tcp) = (files.0.into(), files.1.into());
+        match spec {
+            WorkerSpec::Resolver(scope) => Box::pin(async move {
+                let (udp, tcp) = (fds.0.into(), fds.1.into());
                 Ok(serve(udp, tcp, scope, catalog, cache, stop).await?)
             }),
-            Work::Relay(to) => {
-                Box::pin(async move { Ok(relay(files.0.into(), files.1, to, stop).await?) })
+            WorkerSpec::Relay(config) => {
+                Box::pin(async move { Ok(relay(fds.0.into(), fds.1, config, stop).await?) })
             }
         }
     }
 
     /// Removes work that has failed, and closes the connections of the agent, which then learns of it and opens new sockets.
-    fn remove_failed(&self, task: &str, end: &CancellationToken, error: &dyn Error) {
+    fn remove_failed(&self, task: &str, abort: &CancellationToken, error: &dyn Error) {
         // Tells this work from other work that has replaced it.
-        end.cancel();
-        let mut running = self.running.lock();
-        if !running.get(task).is_some_and(|running| running.end.is_cancelled()) {
+        abort.cancel();
+        let mut workers = self.workers.lock();
+        if !workers.get(task).is_some_and(|worker| worker.abort.is_cancelled()) {
             return;
         }
-        running.remove(task);
-        drop(running);
+        workers.remove(task);
+        drop(workers);
         tracing::warn!(task, %error, "the resolver or proxy of a container has failed");
         for connection in self.connections.lock().open.values() {
             // This fails only if the agent has closed it already.
@@ -231,16 +242,17 @@ impl Process {
     }
 
     fn sockets(&self, task: &str) -> io::Result<Vec<OwnedFd>> {
-        let running = self.running.lock();
-        let work = running.get(task).ok_or_else(|| io::Error::other(format!("no task {task}")))?;
-        work.files.iter().map(OwnedFd::try_clone).collect()
+        let workers = self.workers.lock();
+        let worker =
+            workers.get(task).ok_or_else(|| io::Error::other(format!("no task {task}")))?;
+        worker.fds.iter().map(OwnedFd::try_clone).collect()
     }
 
     fn stop(&self, now: bool) {
-        std::mem::take(&mut *self.running.lock()).values().for_each(|running| running.stop(now));
+        std::mem::take(&mut *self.workers.lock()).values().for_each(|worker| worker.stop(now));
         self.tasks.close();
         if now {
-            self.end.cancel();
+            self.abort.cancel();
         }
         self.stop.cancel();
     }
@@ -248,22 +260,22 @@ impl Process {
     /// Adds a connection of the agent, which is closed when work fails. Returns its number.
     pub fn add_connection(&self, stream: UnixStream) -> u64 {
         let mut connections = self.connections.lock();
-        connections.last += 1;
-        let number = connections.last;
-        connections.open.insert(number, stream);
-        number
+        connections.last_id += 1;
+        let id = connections.last_id;
+        connections.open.insert(id, stream);
+        id
     }
 
-    pub fn remove_connection(&self, number: u64) {
-        self.connections.lock().open.remove(&number);
+    pub fn remove_connection(&self, id: u64) {
+        self.connections.lock().open.remove(&id);
     }
 }
 
-impl Running {
+impl Worker {
     fn stop(&self, now: bool) {
         self.stop.cancel();
         if now {
-            self.end.cancel();
+            self.abort.cancel();
         }
     }
 }

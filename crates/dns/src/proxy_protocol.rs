@@ -26,11 +26,11 @@ use self::slots::{Slot, Slots};
 /// The beginning of a header: version 2, TCP over IPv4, and the length of the addresses.
 const SIGNATURE: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
 /// Most bytes that are copied at a time.
-const CHUNK: usize = 64 << 10;
+const BUFFER_SIZE: usize = 64 << 10;
 /// Number of sockets that are made in advance.
-const READY: usize = 8;
+const SOCKET_POOL_SIZE: usize = 8;
 /// Pause after a failure, for example for lack of file descriptors, so that it is not repeated at once.
-const ERROR_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A port of one container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +51,10 @@ pub async fn relay(
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    let sockets = Arc::new(Mutex::new(sockets(network)?));
-    let (end, connections) = (CancellationToken::new(), TaskTracker::new());
+    let sockets = Arc::new(Mutex::new(spawn_socket_pool(network)?));
+    let (abort, connections) = (CancellationToken::new(), TaskTracker::new());
     // Ends the connections when the future is dropped.
-    let _guard = end.clone().drop_guard();
+    let _guard = abort.clone().drop_guard();
     let slots = Slots::new();
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         let (client, from) = match accepted {
@@ -62,23 +62,23 @@ pub async fn relay(
             Ok(_) => continue,
             Err(error) => {
                 tracing::warn!(%error, "could not accept a connection to a published port");
-                tokio::time::sleep(ERROR_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
-        let Some(slot) = slots.take(*from.ip()) else {
+        let Some(slot) = slots.acquire(*from.ip()) else {
             tracing::debug!(%from, "refused a connection, because the published port has too many");
             let _ = client.set_zero_linger();
             continue;
         };
         let sockets = sockets.clone();
-        connections.spawn(end.clone().run_until_cancelled_owned(async move {
-            let done = async {
+        connections.spawn(abort.clone().run_until_cancelled_owned(async move {
+            let session = async {
                 let socket = sockets.lock().await.recv().await;
-                proxy((&client, &slot), socket, &header(from, relay.published), relay).await
+                proxy((&client, &slot), socket, &proxy_header(from, relay.published), relay).await
             };
-            let failure = match slot.end.run_until_cancelled(done).await {
-                Some(done) => done.err(),
+            let failure = match slot.abort.run_until_cancelled(session).await {
+                Some(result) => result.err(),
                 None => Some(io::Error::other("it was idle, and another connection got its slot")),
             };
             if let Some(error) = failure {
@@ -94,26 +94,26 @@ pub async fn relay(
 }
 
 /// Starts a thread in the container's network namespace that makes sockets in advance.
-fn sockets(network: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
-    let (ready, sockets) = mpsc::channel(READY);
-    let make = move || {
+fn spawn_socket_pool(network: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
+    let (sender, sockets) = mpsc::channel(SOCKET_POOL_SIZE);
+    let fill_pool = move || {
         if let Err(error) = setns(&network, CloneFlags::CLONE_NEWNET) {
             return tracing::error!(%error, "could not enter the network namespace of a container");
         }
         drop(network);
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
-        while !ready.is_closed() {
+        while !sender.is_closed() {
             match socket(AddressFamily::Inet, SockType::Stream, flags, None) {
                 // This fails when the proxy has ended.
-                Ok(socket) => drop(ready.blocking_send(socket)),
+                Ok(socket) => drop(sender.blocking_send(socket)),
                 Err(error) => {
                     tracing::warn!(%error, "could not make a socket for a published port");
-                    thread::sleep(ERROR_PAUSE);
+                    thread::sleep(RETRY_DELAY);
                 }
             }
         }
     };
-    thread::Builder::new().name("sockets".to_owned()).spawn(make)?;
+    thread::Builder::new().name("sockets".to_owned()).spawn(fill_pool)?;
     Ok(sockets)
 }
 
@@ -129,15 +129,15 @@ async fn proxy(
     setsockopt(client, KeepAlive, &true)?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let done = exchange((client, &server), slot, header).await;
-    if done.is_err() {
+    let result = copy_bidirectional((client, &server), slot, header).await;
+    if result.is_err() {
         // The program gets a reset, as the client does.
         let _ = server.set_zero_linger();
     }
-    done
+    result
 }
 
-async fn exchange(
+async fn copy_bidirectional(
     (client, server): (&TcpStream, &TcpStream),
     slot: &Slot,
     header: &[u8],
@@ -151,12 +151,12 @@ async fn copy(from: &TcpStream, to: &TcpStream, slot: &Slot) -> io::Result<()> {
     loop {
         from.readable().await?;
         // Allocated only when there is something to copy, so that idle connections need no memory.
-        let mut chunk = Vec::with_capacity(CHUNK);
-        match from.try_read_buf(&mut chunk) {
+        let mut buffer = Vec::with_capacity(BUFFER_SIZE);
+        match from.try_read_buf(&mut buffer) {
             Ok(0) => return Ok(shutdown(to.as_raw_fd(), Shutdown::Write)?),
             Ok(_) => {
                 slot.touch();
-                send(to, &chunk).await?;
+                send(to, &buffer).await?;
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
@@ -176,7 +176,7 @@ async fn send(to: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-fn header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
+fn proxy_header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
     let addresses = [from.ip().octets(), to.ip().octets()].concat();
     let ports = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();
     [SIGNATURE.as_slice(), &addresses, &ports].concat()
@@ -201,77 +201,78 @@ mod tests {
         let listener = TcpListener::bind(local(0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let stop = CancellationToken::new();
-        let (until, published) = (stop.clone(), "192.0.2.1:80".parse().unwrap());
+        let (shutdown, published) = (stop.clone(), "192.0.2.1:80".parse().unwrap());
         let network = File::open("/proc/self/ns/net").unwrap().into();
         let thread = thread::spawn(move || {
             let runtime = tokio::runtime::Runtime::new()?;
-            runtime.block_on(relay(listener, network, Relay { target, published }, until))
+            runtime.block_on(relay(listener, network, Relay { target, published }, shutdown))
         });
         (server, port, stop, thread)
     }
 
     #[test]
-    fn a_connection_begins_with_its_client_and_ends_each_way_by_itself() {
+    fn sends_proxy_header_and_supports_half_close() {
         if !nix::unistd::geteuid().is_root() {
             return eprintln!("skipped: only root may enter a network");
         }
         let (server, port, stop, thread) = start();
         let mut client = TcpStream::connect(local(port)).unwrap();
-        let (mut served, _) = server.accept().unwrap();
+        let (mut backend, _) = server.accept().unwrap();
         // Existing connections go on.
         stop.cancel();
         let sent: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_be_bytes).collect();
-        let mut got = Vec::new();
+        let mut received = Vec::new();
         thread::scope(|scope| {
             scope.spawn(|| {
                 client.write_all(&sent).unwrap();
                 client.shutdown(Shutdown::Write).unwrap();
             });
-            served.read_to_end(&mut got).unwrap();
+            backend.read_to_end(&mut received).unwrap();
         });
         let from = client.local_addr().unwrap().port().to_be_bytes();
         let addresses = [127, 0, 0, 1, 192, 0, 2, 1, from[0], from[1], 0, 80];
-        let begun = [b"\r\n\r\n\0\r\nQUIT\n".as_slice(), &[0x21, 0x11, 0, 12], &addresses];
-        assert_eq!(got[..28], begun.concat());
-        assert!(got[28..] == sent, "{} bytes of {}", got.len(), sent.len());
-        served.write_all(b"late").unwrap();
-        drop(served);
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).unwrap();
-        assert_eq!(answer, "late");
+        let expected_header =
+            [b"\r\n\r\n\0\r\nQUIT\n".as_slice(), &[0x21, 0x11, 0, 12], &addresses];
+        assert_eq!(received[..28], expected_header.concat());
+        assert!(received[28..] == sent, "{} bytes of {}", received.len(), sent.len());
+        backend.write_all(b"late").unwrap();
+        drop(backend);
+        let mut response = String::new();
+        client.read_to_string(&mut response).unwrap();
+        assert_eq!(response, "late");
         thread.join().unwrap().unwrap();
     }
 
     #[test]
-    fn idle_connections_keep_nobody_out() {
+    fn idle_connections_do_not_block_new_clients() {
         if !nix::unistd::geteuid().is_root() {
             return eprintln!("skipped: only root may enter a network");
         }
         let (server, port, stop, thread) = start();
         let connect = || {
             let client = TcpStream::connect(local(port)).unwrap();
-            let (served, _) = server.accept().unwrap();
-            (client, served)
+            let (backend, _) = server.accept().unwrap();
+            (client, backend)
         };
-        let mut silent: Vec<_> = (0..slots::SLOTS).map(|_| connect()).collect();
-        let (mut client, mut served) = connect();
+        let mut idle: Vec<_> = (0..slots::MAX_CONNECTIONS).map(|_| connect()).collect();
+        let (mut client, mut backend) = connect();
         client.write_all(b"here").unwrap();
         client.shutdown(Shutdown::Write).unwrap();
-        let mut got = Vec::new();
-        served.read_to_end(&mut got).unwrap();
-        assert!(got.ends_with(b"here"), "{got:?}");
+        let mut received = Vec::new();
+        backend.read_to_end(&mut received).unwrap();
+        assert!(received.ends_with(b"here"), "{received:?}");
         // One of them was ended.
-        let ended = |(client, _): &mut (TcpStream, TcpStream)| {
+        let is_reset = |(client, _): &mut (TcpStream, TcpStream)| {
             client.set_nonblocking(true).unwrap();
             matches!(client.read(&mut [0]), Err(error) if error.kind() != io::ErrorKind::WouldBlock)
         };
-        let begun = std::time::Instant::now();
-        while !silent.iter_mut().any(ended) {
-            assert!(begun.elapsed() < Duration::from_secs(20), "none has ended");
+        let start = std::time::Instant::now();
+        while !idle.iter_mut().any(is_reset) {
+            assert!(start.elapsed() < Duration::from_secs(20), "none has ended");
             thread::yield_now();
         }
         stop.cancel();
-        drop((silent, client, served));
+        drop((idle, client, backend));
         thread.join().unwrap().unwrap();
     }
 }

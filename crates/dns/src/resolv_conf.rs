@@ -25,7 +25,7 @@ pub struct ResolvConf {
 
 /// What a container is to have instead of the host's settings, as its user wrote it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
+pub struct DnsOverrides {
     pub nameservers: Vec<String>,
     /// The root domain alone turns search domains off.
     pub search: Vec<String>,
@@ -35,23 +35,23 @@ pub struct Asked {
 impl ResolvConf {
     /// Loopback servers count too, because the daemon asks them. The last `search` or `domain` line counts.
     pub fn parse(text: &str) -> Self {
-        let mut found = Self::default();
-        let address = |word: &str| word.parse::<IpAddr>().ok();
+        let mut conf = Self::default();
+        let address = |field: &str| field.parse::<IpAddr>().ok();
         for line in text.lines() {
-            let mut words = line.split_whitespace();
-            match words.next() {
-                Some("nameserver") => found.servers.extend(words.next().and_then(address)),
-                Some("search" | "domain") => found.search = words.map(str::to_owned).collect(),
-                Some("options") => found.options.extend(words.map(str::to_owned)),
+            let mut fields = line.split_whitespace();
+            match fields.next() {
+                Some("nameserver") => conf.servers.extend(fields.next().and_then(address)),
+                Some("search" | "domain") => conf.search = fields.map(str::to_owned).collect(),
+                Some("options") => conf.options.extend(fields.map(str::to_owned)),
                 _ => {}
             }
         }
-        found
+        conf
     }
 
     /// The file of a container with a network namespace of its own, which asks the resolver there.
-    pub fn of_container(&self, asked: &Asked) -> Self {
-        let mut conf = Self { servers: vec![RESOLVER], ..self.on_host(asked) };
+    pub fn for_container(&self, overrides: &DnsOverrides) -> Self {
+        let mut conf = Self { servers: vec![RESOLVER], ..self.for_host_network(overrides) };
         if !conf.options.iter().any(|option| option.starts_with(NDOTS)) {
             conf.options.push(format!("{NDOTS}0"));
         }
@@ -59,19 +59,19 @@ impl ResolvConf {
     }
 
     /// The file of a container in the host's network: its own settings, and the host's where it has none.
-    pub fn on_host(&self, asked: &Asked) -> Self {
-        let or = |asked: &[String], own: &[String]| match asked {
-            [] => own.to_vec(),
+    pub fn for_host_network(&self, overrides: &DnsOverrides) -> Self {
+        let merge = |overrides: &[String], defaults: &[String]| match overrides {
+            [] => defaults.to_vec(),
             // The root domain alone turns search domains off.
             [root] if root == "." => Vec::new(),
-            asked => asked.to_vec(),
+            overrides => overrides.to_vec(),
         };
         let servers: Vec<IpAddr> =
-            asked.nameservers.iter().filter_map(|s| s.parse().ok()).collect();
+            overrides.nameservers.iter().filter_map(|s| s.parse().ok()).collect();
         Self {
             servers: if servers.is_empty() { self.servers.clone() } else { servers },
-            search: or(&asked.search, &self.search),
-            options: or(&asked.options, &self.options),
+            search: merge(&overrides.search, &self.search),
+            options: merge(&overrides.options, &self.options),
         }
     }
 
@@ -82,17 +82,17 @@ impl ResolvConf {
 
     /// The option `ndots`. The C library has 1 as the default and 15 as the maximum.
     pub fn ndots(&self) -> u8 {
-        let set = self.options.iter().rev().find_map(|option| option.strip_prefix(NDOTS));
-        set.map_or(1, |value| value.parse::<u8>().unwrap_or(0).min(15))
+        let option_value = self.options.iter().rev().find_map(|option| option.strip_prefix(NDOTS));
+        option_value.map_or(1, |value| value.parse::<u8>().unwrap_or(0).min(15))
     }
 }
 
 impl fmt::Display for ResolvConf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.servers.iter().try_for_each(|server| writeln!(f, "nameserver {server}"))?;
-        for (key, words) in [("search", &self.search), ("options", &self.options)] {
-            if !words.is_empty() {
-                writeln!(f, "{key} {}", words.join(" "))?;
+        for (key, values) in [("search", &self.search), ("options", &self.options)] {
+            if !values.is_empty() {
+                writeln!(f, "{key} {}", values.join(" "))?;
             }
         }
         Ok(())
@@ -106,27 +106,31 @@ mod tests {
     const HOST: &str = "# c\nsearch old\nsearch corp.example x\nnameserver 192.0.2.53\n\
                         nameserver nonsense\noptions edns0\n";
 
-    fn asked(servers: &[&str], search: &[&str], options: &[&str]) -> Asked {
-        let own = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect();
-        Asked { nameservers: own(servers), search: own(search), options: own(options) }
+    fn overrides(servers: &[&str], search: &[&str], options: &[&str]) -> DnsOverrides {
+        let to_vec = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect();
+        DnsOverrides {
+            nameservers: to_vec(servers),
+            search: to_vec(search),
+            options: to_vec(options),
+        }
     }
 
     #[test]
-    fn a_container_asks_its_resolver_and_has_the_domains_of_the_host() {
+    fn container_uses_embedded_resolver_and_host_search_domains() {
         let host = ResolvConf::parse(HOST);
         assert_eq!(host.upstreams(), ["192.0.2.53:53".parse().unwrap()]);
-        let text = host.of_container(&Asked::default()).to_string();
+        let text = host.for_container(&DnsOverrides::default()).to_string();
         assert_eq!(text, "nameserver 127.0.0.11\nsearch corp.example x\noptions edns0 ndots:0\n");
     }
 
     #[test]
-    fn what_is_asked_for_takes_the_place_of_what_the_host_has() {
+    fn overrides_replace_host_settings() {
         let host = ResolvConf::parse(HOST);
-        let conf = host.of_container(&asked(&["192.0.2.1"], &["a.example"], &["ndots:2"]));
+        let conf = host.for_container(&overrides(&["192.0.2.1"], &["a.example"], &["ndots:2"]));
         assert_eq!(conf.to_string(), "nameserver 127.0.0.11\nsearch a.example\noptions ndots:2\n");
         assert_eq!(conf.ndots(), 2);
-        assert!(host.of_container(&asked(&[], &["."], &[])).search.is_empty());
-        let on_host = host.on_host(&asked(&[], &["a.example"], &[]));
+        assert!(host.for_container(&overrides(&[], &["."], &[])).search.is_empty());
+        let on_host = host.for_host_network(&overrides(&[], &["a.example"], &[]));
         assert_eq!(on_host.to_string(), "nameserver 192.0.2.53\nsearch a.example\noptions edns0\n");
     }
 }

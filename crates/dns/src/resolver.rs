@@ -16,11 +16,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::batch::{BATCH, receive, send_batch};
-use crate::answer::{Decision, Transport, answer, refusal};
+use self::batch::{BATCH_SIZE, receive, send_batch};
 use crate::cache::Cache;
 use crate::catalog::Catalog;
 use crate::forward::{forward, read_message, write_message};
+use crate::handler::{Decision, Transport, error_response, handle_query};
 
 /// Most queries of one container that are forwarded at a time, which limits sockets and memory (64 KiB each). Others are
 /// refused: then clients try their next server, and do not take the name for one that does not exist.
@@ -30,20 +30,20 @@ const MAX_FORWARDS: usize = 128;
 const MAX_CONNECTIONS: usize = 32;
 
 /// How long a TCP client may be idle, or take to receive a reply.
-const TCP_IDLE: Duration = Duration::from_secs(10);
+const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause after a failure, for example for lack of memory, so that it is not repeated at once.
-const ERROR_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Number of consecutive failures after which the resolver ends, which takes two seconds.
 const MAX_ERRORS: u32 = 100;
 
 /// Questions that the resolvers of this process were asked.
-static QUESTIONS: AtomicU64 = AtomicU64::new(0);
+static QUERY_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// How many questions the resolvers of this process were asked.
-pub fn questions() -> u64 {
-    QUESTIONS.load(Ordering::Relaxed)
+pub fn query_count() -> u64 {
+    QUERY_COUNT.load(Ordering::Relaxed)
 }
 
 /// How the names of one container are resolved. Processes of other versions read this, so new fields need a default.
@@ -70,7 +70,7 @@ pub enum ServeError {
     Setup { socket: &'static str, source: std::io::Error },
     /// Receiving or accepting has failed too often.
     #[error("the resolver's {socket} socket keeps failing")]
-    Broken { socket: &'static str, source: std::io::Error },
+    TooManyErrors { socket: &'static str, source: std::io::Error },
 }
 
 struct Resolver {
@@ -92,24 +92,25 @@ pub async fn serve(
     cache: Cache,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
-    let udp = Arc::new(on_runtime("UDP", udp, |s| s.set_nonblocking(true), UdpSocket::from_std)?);
-    let tcp = on_runtime("TCP", tcp, |s| s.set_nonblocking(true), TcpListener::from_std)?;
+    let udp =
+        Arc::new(register_socket("UDP", udp, |s| s.set_nonblocking(true), UdpSocket::from_std)?);
+    let tcp = register_socket("TCP", tcp, |s| s.set_nonblocking(true), TcpListener::from_std)?;
     let (upstreams, forwards) = (scope.upstreams.as_slice().into(), Semaphore::new(MAX_FORWARDS));
     let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forwards });
-    let lifecycle = Lifecycle { stop, end: CancellationToken::new(), tasks: TaskTracker::new() };
+    let lifecycle = Lifecycle { stop, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     // Ends the queries when the future is dropped.
-    let _guard = lifecycle.end.clone().drop_guard();
-    let served = tokio::try_join!(
+    let _guard = lifecycle.abort.clone().drop_guard();
+    let result = tokio::try_join!(
         udp_loop(&udp, &resolver, &lifecycle),
         tcp_loop(tcp, &resolver, &lifecycle)
     );
-    if served.is_err() {
+    if result.is_err() {
         // The failure of one socket also ends the queries of the other one.
-        lifecycle.end.cancel();
+        lifecycle.abort.cancel();
     }
     lifecycle.tasks.close();
     lifecycle.tasks.wait().await;
-    served.map(drop)
+    result.map(drop)
 }
 
 /// The end of a resolver.
@@ -117,12 +118,12 @@ struct Lifecycle {
     /// Cancelled when no more queries are to be received.
     stop: CancellationToken,
     /// Cancelled when the queries in progress are to end.
-    end: CancellationToken,
+    abort: CancellationToken,
     /// Queries in progress that are forwarded, and TCP connections.
     tasks: TaskTracker,
 }
 
-fn on_runtime<S, T>(
+fn register_socket<S, T>(
     socket: &'static str,
     std: S,
     set_nonblocking: impl FnOnce(&S) -> std::io::Result<()>,
@@ -134,10 +135,10 @@ fn on_runtime<S, T>(
 }
 
 impl Resolver {
-    fn answer(&self, query: &[u8], transport: Transport) -> Decision {
-        QUESTIONS.fetch_add(1, Ordering::Relaxed);
-        let zones = self.catalog.seen_from(&self.scope.stack, &self.scope.networks);
-        answer(query, transport, &zones, self.scope.ndots, &mut rand::rng())
+    fn handle(&self, query: &[u8], transport: Transport) -> Decision {
+        QUERY_COUNT.fetch_add(1, Ordering::Relaxed);
+        let zones = self.catalog.visible_zones(&self.scope.stack, &self.scope.networks);
+        handle_query(query, transport, &zones, self.scope.ndots, &mut rand::rng())
     }
 
     /// The reply of an upstream server. That a name does not exist is passed on only if the names of all networks are known: a
@@ -145,7 +146,7 @@ impl Resolver {
     async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let reply = self.upstream_reply(query, transport).await?;
         if is_nxdomain(&reply) && !self.catalog.has_all(&self.scope.networks) {
-            return refusal(query, ResponseCode::ServFail);
+            return error_response(query, ResponseCode::ServFail);
         }
         Some(reply)
     }
@@ -159,7 +160,7 @@ impl Resolver {
             return Some(cached);
         }
         let Ok(_permit) = self.forwards.try_acquire() else {
-            return refusal(query, ResponseCode::Refused);
+            return error_response(query, ResponseCode::Refused);
         };
         let reply = forward(query, transport, upstreams).await?;
         self.cache.put(upstreams, transport, query, &reply, Instant::now());
@@ -176,10 +177,10 @@ async fn udp_loop(
     resolver: &Arc<Resolver>,
     lifecycle: &Lifecycle,
 ) -> Result<(), ServeError> {
-    let (mut replies, mut errors) = (Vec::with_capacity(BATCH), 0);
+    let (mut replies, mut errors) = (Vec::with_capacity(BATCH_SIZE), 0);
     let mut stopped = pin!(lifecycle.stop.cancelled());
     loop {
-        let take = |query: &[u8], client| match resolver.answer(query, Transport::Udp) {
+        let on_query = |query: &[u8], client| match resolver.handle(query, Transport::Udp) {
             Decision::Drop => {}
             Decision::Reply(reply) => replies.push((reply, client)),
             Decision::Forward => forward_udp(socket, resolver, lifecycle, (query.to_vec(), client)),
@@ -188,10 +189,10 @@ async fn udp_loop(
         let received = tokio::select! {
             biased;
             () = &mut stopped => return Ok(()),
-            received = receive(socket, take) => received,
+            received = receive(socket, on_query) => received,
         };
         if let Err(source) = received {
-            pause_or_give_up("UDP", &mut errors, source).await?;
+            backoff_or_fail("UDP", &mut errors, source).await?;
             continue;
         }
         errors = 0;
@@ -210,7 +211,7 @@ fn forward_udp(
     (query, client): (Vec<u8>, SocketAddr),
 ) {
     let (socket, resolver) = (Arc::clone(socket), Arc::clone(resolver));
-    lifecycle.tasks.spawn(lifecycle.end.clone().run_until_cancelled_owned(async move {
+    lifecycle.tasks.spawn(lifecycle.abort.clone().run_until_cancelled_owned(async move {
         if let Some(reply) = resolver.forward(&query, Transport::Udp).await {
             send(&socket, &reply, client).await;
         }
@@ -241,16 +242,16 @@ async fn tcp_loop(
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(source) => {
-                pause_or_give_up("TCP", &mut errors, source).await?;
+                backoff_or_fail("TCP", &mut errors, source).await?;
                 continue;
             }
         };
         errors = 0;
         let resolver = Arc::clone(resolver);
         let stop = lifecycle.stop.clone();
-        lifecycle.tasks.spawn(lifecycle.end.clone().run_until_cancelled_owned(async move {
+        lifecycle.tasks.spawn(lifecycle.abort.clone().run_until_cancelled_owned(async move {
             let _slot = slot;
-            if let Err(error) = converse(stream, &resolver, &stop).await {
+            if let Err(error) = serve_connection(stream, &resolver, &stop).await {
                 tracing::debug!(%error, "a TCP connection to the resolver has failed");
             }
         }));
@@ -258,23 +259,24 @@ async fn tcp_loop(
 }
 
 /// Answers the queries of one connection, until the client closes it or is idle for too long, or the resolver stops.
-async fn converse(
+async fn serve_connection(
     mut stream: TcpStream,
     resolver: &Resolver,
     stop: &CancellationToken,
 ) -> std::io::Result<()> {
     while !stop.is_cancelled() {
-        let Ok(query) = tokio::time::timeout(TCP_IDLE, read_message(&mut stream)).await else {
+        let Ok(query) = tokio::time::timeout(TCP_IDLE_TIMEOUT, read_message(&mut stream)).await
+        else {
             return Ok(());
         };
         let query = query?;
-        let reply = match resolver.answer(&query, Transport::Tcp) {
+        let reply = match resolver.handle(&query, Transport::Tcp) {
             Decision::Drop => return Ok(()),
             Decision::Reply(reply) => Some(reply),
             Decision::Forward => resolver.forward(&query, Transport::Tcp).await,
         };
         let Some(reply) = reply else { return Ok(()) };
-        match tokio::time::timeout(TCP_IDLE, write_message(&mut stream, &reply)).await {
+        match tokio::time::timeout(TCP_IDLE_TIMEOUT, write_message(&mut stream, &reply)).await {
             Ok(written) => written?,
             Err(_) => return Ok(()),
         }
@@ -282,16 +284,16 @@ async fn converse(
     Ok(())
 }
 
-async fn pause_or_give_up(
+async fn backoff_or_fail(
     socket: &'static str,
     errors: &mut u32,
     source: std::io::Error,
 ) -> Result<(), ServeError> {
     *errors += 1;
     if *errors >= MAX_ERRORS {
-        return Err(ServeError::Broken { socket, source });
+        return Err(ServeError::TooManyErrors { socket, source });
     }
-    tokio::time::sleep(ERROR_PAUSE).await;
+    tokio::time::sleep(RETRY_DELAY).await;
     Ok(())
 }
 

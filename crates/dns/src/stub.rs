@@ -13,7 +13,7 @@ use hickory_proto::rr::{Name, RData, RecordType};
 pub const SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
 /// Size of the buffer for answers, which is larger than any answer.
-const DATAGRAM: usize = 4096;
+const BUFFER_SIZE: usize = 4096;
 
 /// The IPv4 addresses of `name`, which are none if it does not exist. Each step takes up to `timeout`.
 pub fn resolve(
@@ -27,9 +27,9 @@ pub fn resolve(
     query.add_query(Query::query(name, RecordType::A));
     query.set_edns(Edns::new());
     let query = query.to_vec().map_err(io::Error::other)?;
-    let mut reply = over_udp(server, &query, timeout)?;
+    let mut reply = query_udp(server, &query, timeout)?;
     if reply.metadata.truncation {
-        reply = over_tcp(server, &query, timeout)?;
+        reply = query_tcp(server, &query, timeout)?;
     }
     match reply.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => {}
@@ -42,18 +42,18 @@ pub fn resolve(
     Ok(reply.answers.iter().filter_map(|record| address(&record.data)).collect())
 }
 
-fn over_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Message> {
+fn query_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Message> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(timeout))?;
     socket.send(query)?;
-    let mut reply = [0; DATAGRAM];
+    let mut reply = [0; BUFFER_SIZE];
     let length = socket.recv(&mut reply)?;
     Message::from_vec(&reply[..length]).map_err(io::Error::other)
 }
 
 /// Messages have their lengths before them (RFC 1035 §4.2.2).
-fn over_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Message> {
+fn query_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Message> {
     let mut stream = TcpStream::connect_timeout(&server, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;

@@ -21,7 +21,7 @@ pub struct Zone {
     names: HashMap<String, Vec<IpAddr>>,
     attached: HashMap<String, Claim>,
     reverse: HashMap<IpAddr, String>,
-    servers: HashMap<String, Vec<Server>>,
+    servers: HashMap<String, Vec<SrvRecord>>,
     subnets: Vec<IpNet>,
     stacks: HashMap<String, Zone>,
     is_fallback: bool,
@@ -29,7 +29,7 @@ pub struct Zone {
 
 /// The difference between two zones of the same network. Most changes concern a few names among thousands.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct ZoneChange {
     /// Addresses of names.
     pub names: Entries<String, Vec<IpAddr>>,
     /// Names of attached containers.
@@ -37,9 +37,9 @@ pub struct Change {
     /// Names of addresses.
     pub reverse: Entries<IpAddr, String>,
     /// The ports of services.
-    pub servers: Entries<String, Vec<Server>>,
+    pub servers: Entries<String, Vec<SrvRecord>>,
     /// Changes of the names that only containers of one stack have.
-    pub stacks: Vec<(String, Change)>,
+    pub stacks: Vec<(String, ZoneChange)>,
 }
 
 /// New values; none where the entry was removed.
@@ -57,7 +57,7 @@ pub struct Claim {
 
 /// A port of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Server {
+pub struct SrvRecord {
     /// The name in the same zone that has the port.
     pub host: String,
     /// The port number.
@@ -67,12 +67,12 @@ pub struct Server {
 impl Zone {
     /// An empty zone of the network called `network` (its name, not its id).
     pub fn new(network: &str) -> Self {
-        Self { network: normalised(network), ..Self::default() }
+        Self { network: normalize_name(network), ..Self::default() }
     }
 
     /// Adds an address to a name, unless it has it.
     pub fn insert(&mut self, name: &str, address: IpAddr) {
-        let addresses = self.names.entry(normalised(name)).or_default();
+        let addresses = self.names.entry(normalize_name(name)).or_default();
         if !addresses.contains(&address) {
             addresses.push(address);
         }
@@ -81,18 +81,18 @@ impl Zone {
     /// Adds a name without an address, so that queries for it are not forwarded. A service has one while none of its tasks is
     /// ready.
     pub fn declare(&mut self, name: &str) {
-        self.names.entry(normalised(name)).or_default();
+        self.names.entry(normalize_name(name)).or_default();
     }
 
     /// Sets the name of an address. PTR queries are answered with `<name>.<network>`.
     pub fn insert_reverse(&mut self, address: IpAddr, name: &str) {
-        self.reverse.insert(address, normalised(name));
+        self.reverse.insert(address, normalize_name(name));
     }
 
     /// Adds a host and port to `name`, which has the form `_port._protocol.service`.
-    pub fn insert_server(&mut self, name: &str, host: &str, port: u16) {
-        let server = Server { host: normalised(host), port };
-        let servers = self.servers.entry(normalised(name)).or_default();
+    pub fn insert_srv(&mut self, name: &str, host: &str, port: u16) {
+        let server = SrvRecord { host: normalize_name(host), port };
+        let servers = self.servers.entry(normalize_name(name)).or_default();
         if !servers.contains(&server) {
             servers.push(server);
         }
@@ -104,18 +104,18 @@ impl Zone {
     }
 
     /// Applies a change, whose names must be [`normalised`].
-    pub fn apply(&mut self, change: Change) {
+    pub fn apply(&mut self, change: ZoneChange) {
         apply(&mut self.names, change.names);
         apply(&mut self.attached, change.attached);
         apply(&mut self.reverse, change.reverse);
         apply(&mut self.servers, change.servers);
         for (stack, change) in change.stacks {
-            let mut own = self.stacks.remove(&stack).unwrap_or_default();
-            own.network.clone_from(&self.network);
-            own.is_fallback = stack == FALLBACK_STACK;
-            own.apply(change);
-            if !own.names.is_empty() || !own.servers.is_empty() {
-                self.stacks.insert(stack, own);
+            let mut scoped = self.stacks.remove(&stack).unwrap_or_default();
+            scoped.network.clone_from(&self.network);
+            scoped.is_fallback = stack == FALLBACK_STACK;
+            scoped.apply(change);
+            if !scoped.names.is_empty() || !scoped.servers.is_empty() {
+                self.stacks.insert(stack, scoped);
             }
         }
     }
@@ -146,7 +146,7 @@ impl Zone {
     }
 
     /// The hosts and ports of `_port._protocol.service`, which must be in lower case.
-    pub fn servers(&self, name: &str) -> Option<&[Server]> {
+    pub fn srv_records(&self, name: &str) -> Option<&[SrvRecord]> {
         self.servers.get(name).map(Vec::as_slice)
     }
 
@@ -156,13 +156,13 @@ impl Zone {
     }
 
     /// The name of an address.
-    pub fn name_of(&self, address: IpAddr) -> Option<&str> {
+    pub fn reverse_lookup(&self, address: IpAddr) -> Option<&str> {
         self.reverse.get(&address).map(String::as_str)
     }
 }
 
 /// A name in lower case, without a final dot.
-pub fn normalised(name: &str) -> String {
+pub fn normalize_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
@@ -180,22 +180,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_leaves_a_copy_made_before_as_it_is() {
-        let [one, other] = [1, 2].map(|n| IpAddr::from([10, 0, 0, n]));
+    fn update_does_not_affect_earlier_clone() {
+        let [old_addr, new_addr] = [1, 2].map(|n| IpAddr::from([10, 0, 0, n]));
         let mut zone = Zone::new("shop");
-        zone.insert("Web.", one);
-        zone.insert_reverse(one, "web");
-        let before = zone.clone();
-        zone.apply(Change {
-            names: vec![("web".into(), Some(vec![other])), ("db".into(), Some(vec![]))],
-            reverse: vec![(one, None), (other, Some("web".into()))],
-            ..Change::default()
+        zone.insert("Web.", old_addr);
+        zone.insert_reverse(old_addr, "web");
+        let snapshot = zone.clone();
+        zone.apply(ZoneChange {
+            names: vec![("web".into(), Some(vec![new_addr])), ("db".into(), Some(vec![]))],
+            reverse: vec![(old_addr, None), (new_addr, Some("web".into()))],
+            ..ZoneChange::default()
         });
-        assert_eq!((zone.addresses("web"), zone.name_of(one)), (Some([other].as_slice()), None));
-        assert_eq!((zone.addresses("db"), zone.name_of(other)), (Some([].as_slice()), Some("web")));
         assert_eq!(
-            (before.addresses("web"), before.name_of(one)),
-            (Some([one].as_slice()), Some("web"))
+            (zone.addresses("web"), zone.reverse_lookup(old_addr)),
+            (Some([new_addr].as_slice()), None)
+        );
+        assert_eq!(
+            (zone.addresses("db"), zone.reverse_lookup(new_addr)),
+            (Some([].as_slice()), Some("web"))
+        );
+        assert_eq!(
+            (snapshot.addresses("web"), snapshot.reverse_lookup(old_addr)),
+            (Some([old_addr].as_slice()), Some("web"))
         );
     }
 }

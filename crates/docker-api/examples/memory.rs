@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use swarm_api::NodeDescription;
 use swarm_client::Client;
-use swarm_containers::cluster::NoCluster;
-use swarm_containers::{Containers, ContainersConfig, NamesPlace};
-use swarm_docker_api::{Access, Answers, Api, Assigned, Facts, Socket};
+use swarm_docker_api::{Access, Api, ApiServer, NodeAssignments, Socket, SystemInfo};
 use swarm_engine::image::RegistryAccess;
 use swarm_engine::{Engine, EngineConfig};
+use swarm_standalone::cluster::NoCluster;
+use swarm_standalone::{Containers, ContainersConfig, DnsProcessConfig};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -25,48 +25,48 @@ const KIB_PER_MB: f64 = 1000.0 * 1000.0 / 1024.0;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = engine(folder.path()).await;
-    let before = own_kib();
+    let dir = tempfile::tempdir().expect("a folder");
+    let engine = engine(dir.path()).await;
+    let before = pss_kib();
     let cancel = CancellationToken::new();
-    let nobody = tower::service_fn(|_: Request<Body>| async {
+    let no_cluster = tower::service_fn(|_: Request<Body>| async {
         Ok::<_, Infallible>(Status::failed_precondition("in no cluster").into_http())
     });
-    let containers = containers(folder.path(), &engine, &cancel).await;
-    let facts = facts(folder.path());
-    let client = Client::within(nobody);
-    let api = Api::new(client.clone(), engine, containers, facts, cancel.clone());
-    let answers = Answers::of(api, Arc::new(move |_| client.clone()));
-    let paths = (0..SOCKETS).map(|number| folder.path().join(number.to_string()));
+    let containers = containers(dir.path(), &engine, &cancel).await;
+    let system_info = system_info(dir.path());
+    let client = Client::in_process(no_cluster);
+    let api = Api::new(client.clone(), engine, containers, system_info, cancel.clone());
+    let server = ApiServer::new(api, Arc::new(move |_| client.clone()));
+    let paths = (0..SOCKETS).map(|number| dir.path().join(number.to_string()));
     for path in paths {
         let listener = UnixListener::bind(&path).expect("a socket");
         let socket = Socket { listener, access: Access::Full };
-        tokio::spawn(answers.clone().serve(socket, cancel.clone()));
+        tokio::spawn(server.clone().serve(socket, cancel.clone()));
         // The server has begun when it takes a connection.
         drop(UnixStream::connect(&path).await.expect("it listens"));
         tokio::task::yield_now().await;
     }
-    let added = own_kib().saturating_sub(before);
+    let added = pss_kib().saturating_sub(before);
     println!("memory of Docker's API in an idle daemon\tMB\t{:.2}", f64::from(added) / KIB_PER_MB);
 }
 
-async fn containers(folder: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
+async fn containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
     let config = ContainersConfig {
         engine: engine.clone(),
         net: Box::new(|| Box::pin(async { Err("nobody needs a network here".to_owned()) })),
-        names: NamesPlace { command: Vec::new(), dir: folder.join("names") },
+        dns: DnsProcessConfig { command: Vec::new(), dir: dir.join("names") },
         cluster: Box::new(NoCluster),
-        networks: folder.join("networks"),
-        resolv_conf: folder.join("resolv.conf"),
+        networks: dir.join("networks"),
+        resolv_conf: dir.join("resolv.conf"),
         cancel: cancel.clone(),
     };
     Containers::open(config).await.expect("containers")
 }
 
-async fn engine(folder: &Path) -> Engine {
+async fn engine(dir: &Path) -> Engine {
     let config = EngineConfig {
-        root: folder.join("engine"),
-        run: folder.join("run"),
+        root: dir.join("engine"),
+        run_dir: dir.join("run"),
         shim: "/no-container-is-started".into(),
         cgroup_parent: "swarmd-measure".into(),
         registries: RegistryAccess::default(),
@@ -74,23 +74,23 @@ async fn engine(folder: &Path) -> Engine {
     Engine::open(config).await.expect("an engine")
 }
 
-fn facts(folder: &Path) -> Facts {
-    Facts {
+fn system_info(dir: &Path) -> SystemInfo {
+    SystemInfo {
         id: "measure".into(),
         version: "0".into(),
         kernel: "0".into(),
         distribution: ["", ""].map(String::from),
-        root: folder.into(),
-        file_system: "extfs".into(),
+        root: dir.into(),
+        filesystem: "extfs".into(),
         insecure_registries: Vec::new(),
         describe: Box::new(NodeDescription::default),
-        assigned: Box::new(Assigned::default),
-        note: Box::new(drop),
+        assignments: Box::new(NodeAssignments::default),
+        record_audit: Box::new(drop),
     }
 }
 
 /// The memory of this process.
-fn own_kib() -> u32 {
+fn pss_kib() -> u32 {
     let text = std::fs::read_to_string("/proc/self/smaps_rollup").expect("a kernel that tells it");
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).expect("its share");
     line.trim().trim_end_matches(" kB").parse().expect("a number of KiB")

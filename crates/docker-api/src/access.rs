@@ -12,8 +12,8 @@ use axum::{Extension, Router};
 use swarm_api::ClientRole;
 
 use crate::api::Api;
+use crate::audit;
 use crate::error::Error;
-use crate::record;
 use crate::route_pattern;
 use crate::user::User;
 
@@ -28,18 +28,18 @@ pub enum Access {
 
 /// What clients get, by what they may do.
 #[derive(Clone)]
-pub struct ByAccess {
+pub struct Routers {
     pub full: Router,
     pub read_only: Router,
     /// For a client whom the managers know, who speaks for himself.
-    pub personal: Arc<dyn Fn(User) -> Router + Send + Sync>,
+    pub per_user: Arc<dyn Fn(User) -> Router + Send + Sync>,
 }
 
-impl ByAccess {
+impl Routers {
     /// Those for clients with this access, or for `user`, who gets no more than that.
-    pub fn of(self, access: Access, user: Option<User>) -> Router {
-        let only_looks = |user: &User| user.client.role() == ClientRole::Viewer;
-        let is_read_only = access == Access::ReadOnly || user.as_ref().is_some_and(only_looks);
+    pub fn select(self, access: Access, user: Option<User>) -> Router {
+        let is_viewer = |user: &User| user.client.role() == ClientRole::Viewer;
+        let is_read_only = access == Access::ReadOnly || user.as_ref().is_some_and(is_viewer);
         match user {
             Some(user) if is_read_only => {
                 // Whoever is refused something is named.
@@ -47,7 +47,7 @@ impl ByAccess {
             }
             None if is_read_only => self.read_only,
             None => self.full,
-            Some(user) => (self.personal)(user),
+            Some(user) => (self.per_user)(user),
         }
     }
 }
@@ -89,24 +89,28 @@ const READ_ONLY_ROUTES: &[&str] = &[
 ];
 
 /// Refuses what a read-only socket does not give.
-pub async fn read_only(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+pub async fn enforce_read_only(
+    State(api): State<Api>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     request.extensions_mut().insert(Access::ReadOnly);
-    if shows(request.method(), request.uri().path()) {
+    if is_read_only_route(request.method(), request.uri().path()) {
         return next.run(request).await;
     }
     if let Some(user) = request.extensions().get::<User>() {
-        record::note_refusal(&api, user, request.method(), request.uri().path());
+        audit::record_denial(&api, user, request.method(), request.uri().path());
     }
-    let text = format!(
+    let message = format!(
         "{} {} is not allowed: this connection is read-only",
         request.method(),
         request.uri().path()
     );
-    Error::new(StatusCode::FORBIDDEN, text).into_response()
+    Error::new(StatusCode::FORBIDDEN, message).into_response()
 }
 
 /// Returns whether the request is on the read-only allow-list. `path` is not decoded: encoded literals never match.
-pub fn shows(method: &Method, path: &str) -> bool {
+pub fn is_read_only_route(method: &Method, path: &str) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
         && READ_ONLY_ROUTES.iter().any(|route| route_pattern::capture(route, path).is_some())
 }
@@ -116,40 +120,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_only_socket_shows_and_gives_nothing_away() {
+    fn read_only_denies_writes_and_sensitive_reads() {
         for path in ["/_ping", "/services", "/services/web", "/containers/x/json", "/events"] {
-            assert!(shows(&Method::GET, path), "{path}");
-            assert!(!shows(&Method::POST, path) && !shows(&Method::DELETE, path), "{path}");
+            assert!(is_read_only_route(&Method::GET, path), "{path}");
+            assert!(
+                !is_read_only_route(&Method::POST, path)
+                    && !is_read_only_route(&Method::DELETE, path),
+                "{path}"
+            );
         }
         for path in ["/", "/swarm", "/swarm/unlockkey", "/images/x/%67et"] {
-            assert!(!shows(&Method::GET, path), "{path}");
+            assert!(!is_read_only_route(&Method::GET, path), "{path}");
         }
         for path in ["/containers/x/archive", "/containers/x/attach/ws"] {
-            assert!(!shows(&Method::GET, path), "{path}");
+            assert!(!is_read_only_route(&Method::GET, path), "{path}");
         }
         for path in ["/images/get", "/images/team/web/get"] {
-            assert!(!shows(&Method::GET, path), "{path}");
+            assert!(!is_read_only_route(&Method::GET, path), "{path}");
         }
         for path in ["/commit", "/images/create", "/images/load", "/images/prune", "/images/x/tag"]
         {
-            assert!(!shows(&Method::POST, path), "{path}");
+            assert!(!is_read_only_route(&Method::POST, path), "{path}");
         }
     }
 
     #[test]
-    fn every_lookup_of_docker_inspect_is_allowed() {
+    fn allows_all_docker_inspect_lookups() {
         for kind in ["containers", "images", "plugins"] {
-            assert!(shows(&Method::GET, &format!("/{kind}/web/json")), "{kind}");
+            assert!(is_read_only_route(&Method::GET, &format!("/{kind}/web/json")), "{kind}");
         }
         for kind in ["configs", "networks", "nodes", "secrets", "services", "tasks", "volumes"] {
-            assert!(shows(&Method::GET, &format!("/{kind}/web")), "{kind}");
+            assert!(is_read_only_route(&Method::GET, &format!("/{kind}/web")), "{kind}");
         }
     }
 
     #[test]
-    fn routes_that_are_not_listed_are_denied() {
+    fn denies_unlisted_routes() {
         for path in ["/images/team/web:1/json", "/containers/web/stats", "/volumes/a%20b"] {
-            assert!(shows(&Method::GET, path), "{path}");
+            assert!(is_read_only_route(&Method::GET, path), "{path}");
         }
         for path in [
             "/containers/web/new-route",
@@ -159,7 +167,7 @@ mod tests {
             "/secrets/key/data",
             "/system/new-route",
         ] {
-            assert!(!shows(&Method::GET, path), "{path}");
+            assert!(!is_read_only_route(&Method::GET, path), "{path}");
         }
     }
 }

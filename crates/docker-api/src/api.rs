@@ -5,26 +5,26 @@ use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use futures::{Stream, StreamExt};
-use swarm_api::{Deed, Network, NodeDescription, Task};
-use swarm_build::Builder;
+use swarm_api::{AuditEvent, Network, NodeDescription, Task};
+use swarm_builder::Builder;
 use swarm_buildkit::Buildkit;
 use swarm_client::{Client, Control};
-use swarm_containers::Containers;
 use swarm_engine::{ContainerState, Engine};
+use swarm_standalone::Containers;
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
 
 use crate::error::{Error, Result};
 use crate::events::{Event, Events};
 use crate::execs::Execs;
-use crate::service_texts::ServiceTexts;
+use crate::service_cache::ServiceCache;
 use crate::user::User;
 
 /// The folder of what commands of builds keep for later builds.
-const CACHES: &str = "build-caches";
+const BUILD_CACHE_DIR: &str = "build-caches";
 
 /// What the daemon says of itself.
-pub struct Facts {
+pub struct SystemInfo {
     /// Of the daemon, the same for as long as it keeps its state.
     pub id: String,
     /// Version of the daemon.
@@ -36,20 +36,20 @@ pub struct Facts {
     /// Where the daemon keeps its state.
     pub root: PathBuf,
     /// File system that has it.
-    pub file_system: String,
+    pub filesystem: String,
     /// Networks and names of registries that may do without TLS.
     pub insecure_registries: Vec<String>,
     /// What the node tells the managers of itself, as it is now.
     pub describe: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// What the node has to do for its cluster, as it is now.
-    pub assigned: Box<dyn Fn() -> Assigned + Send + Sync>,
+    pub assignments: Box<dyn Fn() -> NodeAssignments + Send + Sync>,
     /// Is told what users do with the node's engine. An empty user is whoever may use its sockets.
-    pub note: Box<dyn Fn(Deed) + Send + Sync>,
+    pub record_audit: Box<dyn Fn(AuditEvent) + Send + Sync>,
 }
 
 /// What a node has to do, as it knows by itself: workers cannot ask for it.
 #[derive(Debug, Default)]
-pub struct Assigned {
+pub struct NodeAssignments {
     /// With their newest statuses.
     pub tasks: Vec<Arc<Task>>,
     /// Those that the tasks are in.
@@ -64,12 +64,12 @@ pub struct Api {
     containers: Containers,
     builder: Builder,
     buildkit: Buildkit,
-    facts: Arc<Facts>,
+    system_info: Arc<SystemInfo>,
     events: Events,
     execs: Execs,
-    service_texts: ServiceTexts,
+    service_cache: ServiceCache,
     /// The same cache for restricted callers, whose specs are redacted.
-    redacted_service_texts: ServiceTexts,
+    redacted_service_cache: ServiceCache,
     /// Whether this serves read-only connections.
     is_read_only: bool,
     stopping: CancellationToken,
@@ -84,29 +84,33 @@ impl Api {
         client: Client,
         engine: Engine,
         containers: Containers,
-        facts: Facts,
+        system_info: SystemInfo,
         stopping: CancellationToken,
     ) -> Self {
-        let client = client.reading_replica();
+        let client = client.with_replica_reads();
         let events =
-            Events::gather(client.clone(), engine.clone(), containers.clone(), stopping.clone());
-        let builder = Builder::new(engine.clone(), containers.clone(), facts.root.join(CACHES));
-        let told = events.clone();
+            Events::spawn(client.clone(), engine.clone(), containers.clone(), stopping.clone());
+        let builder = Builder::new(
+            engine.clone(),
+            containers.clone(),
+            system_info.root.join(BUILD_CACHE_DIR),
+        );
+        let tag_events = events.clone();
         let buildkit = Buildkit::new(builder.clone(), move |id, name| {
-            told.tell(Event::here("image", "tag", id).with("name", name));
+            tag_events.emit(Event::local("image", "tag", id).with("name", name));
         });
-        let (facts, execs) = (Arc::new(facts), Execs::default());
+        let (system_info, execs) = (Arc::new(system_info), Execs::default());
         Api {
             client,
             engine,
             containers,
             builder,
             buildkit,
-            facts,
+            system_info,
             events,
             execs,
-            service_texts: ServiceTexts::default(),
-            redacted_service_texts: ServiceTexts::default(),
+            service_cache: ServiceCache::default(),
+            redacted_service_cache: ServiceCache::default(),
             is_read_only: false,
             stopping,
             user: None,
@@ -115,7 +119,7 @@ impl Api {
 
     /// The same for `user`, in whose name `client` speaks.
     pub fn for_user(&self, user: User, client: Client) -> Self {
-        Api { client: client.reading_replica(), user: Some(Arc::new(user)), ..self.clone() }
+        Api { client: client.with_replica_reads(), user: Some(Arc::new(user)), ..self.clone() }
     }
 
     /// The same for read-only connections. Its `client` still has full access, so routes must redact what they return.
@@ -149,7 +153,7 @@ impl Api {
 
     /// Why a call of [`Api::client`] failed: a node that is no manager explains more than the answer does.
     pub async fn explain(&self, status: Status) -> Error {
-        self.client.explain(status).await.into()
+        self.client.classify_error(status).await.into()
     }
 
     /// Containers, images and volumes of this node.
@@ -178,9 +182,15 @@ impl Api {
     }
 
     /// Tells that a client has done something with a container.
-    pub fn tell_of(&self, container: &ContainerState, action: &str, more: &[(&str, &str)]) {
-        let event = Event::of_container(container, action);
-        self.events.tell(more.iter().fold(event, |event, (key, value)| event.with(key, value)));
+    pub fn emit_container_event(
+        &self,
+        container: &ContainerState,
+        action: &str,
+        attributes: &[(&str, &str)],
+    ) {
+        let event = Event::for_container(container, action);
+        self.events
+            .emit(attributes.iter().fold(event, |event, (key, value)| event.with(key, value)));
     }
 
     /// Commands that clients run in containers.
@@ -189,13 +199,13 @@ impl Api {
     }
 
     /// Services as they were shown last.
-    pub fn service_texts(&self) -> &ServiceTexts {
-        if self.is_restricted() { &self.redacted_service_texts } else { &self.service_texts }
+    pub fn service_cache(&self) -> &ServiceCache {
+        if self.is_restricted() { &self.redacted_service_cache } else { &self.service_cache }
     }
 
     /// What the daemon says of itself.
-    pub fn facts(&self) -> &Facts {
-        &self.facts
+    pub fn system_info(&self) -> &SystemInfo {
+        &self.system_info
     }
 
     /// Is cancelled when the daemon stops.
@@ -204,11 +214,11 @@ impl Api {
     }
 
     /// The body of an answer that goes on until `pieces` or the daemon end.
-    pub fn stream<S>(&self, pieces: S) -> Body
+    pub fn stream<S>(&self, chunks: S) -> Body
     where
         S: Stream<Item = Bytes> + Send + 'static,
     {
-        let pieces = pieces.take_until(self.stopping.clone().cancelled_owned());
-        Body::from_stream(pieces.map(Ok::<_, std::convert::Infallible>))
+        let chunks = chunks.take_until(self.stopping.clone().cancelled_owned());
+        Body::from_stream(chunks.map(Ok::<_, std::convert::Infallible>))
     }
 }

@@ -11,22 +11,23 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use swarm_containers::restart::RestartPolicy;
-use swarm_containers::settings::{Endpoint, Settings};
 use swarm_engine::{ContainerSpec, Healthcheck, LogLimits};
+use swarm_standalone::host_config::{Endpoint, Settings};
+use swarm_standalone::restart::RestartPolicy;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub use limits::resources;
-pub use network::endpoint;
+pub use limits::parse_resources;
+pub use network::parse_endpoint;
 
 /// Keys of `Config` that are shown as they were asked for.
-const SHOWN: &[&str] = &["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce", "StopTimeout"];
+const ECHOED_CONFIG_KEYS: &[&str] =
+    &["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce", "StopTimeout"];
 
 /// What a client wants.
 #[derive(Debug, Default)]
-pub struct Wanted {
+pub struct ContainerCreate {
     pub spec: ContainerSpec,
     pub settings: Settings,
     /// The networks that it is to be in, by name or id.
@@ -36,46 +37,46 @@ pub struct Wanted {
     /// Containers whose volumes it gets too, and whether it may only read them.
     pub volumes_from: Vec<(String, bool)>,
     /// Devices by what their vendors describe.
-    pub devices: Vec<devices::Request>,
+    pub devices: Vec<devices::DeviceRequest>,
 }
 
 /// Reads the body. `name` is that of the container, which may be empty.
-pub fn read(name: &str, mut body: Fields) -> Result<Wanted> {
-    let asked = asked(&body);
+pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
+    let request = echoed_request(&body);
     let mut host = body.object("HostConfig")?;
     let mut settings = Settings {
-        asked,
-        remove_at_end: host.flag("AutoRemove")?,
-        input_ends_with_client: body.flag("StdinOnce")?,
-        restart: restart(host.object("RestartPolicy")?)?,
+        request,
+        auto_remove: host.flag("AutoRemove")?,
+        stdin_once: body.flag("StdinOnce")?,
+        restart: parse_restart_policy(host.object("RestartPolicy")?)?,
         ..Settings::default()
     };
-    if settings.remove_at_end && settings.restart != RestartPolicy::Never {
-        let text = "can't create 'AutoRemove' container with restart policy";
-        return Err(Error::invalid(text));
+    if settings.auto_remove && settings.restart != RestartPolicy::Never {
+        let message = "can't create 'AutoRemove' container with restart policy";
+        return Err(Error::invalid(message));
     }
-    let mut spec = config(name, &mut body)?;
+    let mut spec = parse_config(name, &mut body)?;
     let missing_sources = mounts::missing_sources(&host);
-    let volumes_from = mounts::read(&mut body, &mut host, &mut spec)?;
-    limits::read(&mut host, &mut spec)?;
-    security::runtime(&body.text("Runtime")?)?;
-    security::read(&mut host, &mut spec, &mut settings)?;
-    let devices = host.objects("DeviceRequests")?.into_iter().map(devices::read);
+    let volumes_from = mounts::parse(&mut body, &mut host, &mut spec)?;
+    limits::parse(&mut host, &mut spec)?;
+    security::validate_runtime(&body.string("Runtime")?)?;
+    security::parse(&mut host, &mut spec, &mut settings)?;
+    let devices = host.objects("DeviceRequests")?.into_iter().map(devices::parse);
     let devices = devices.collect::<Result<_>>()?;
-    spec.log = log(host.object("LogConfig")?)?;
-    let endpoints = network::read(&mut body, &mut host, &mut spec, &mut settings)?;
+    spec.log = parse_log_config(host.object("LogConfig")?)?;
+    let endpoints = network::parse(&mut body, &mut host, &mut spec, &mut settings)?;
     for key in
         ["Annotations", "Cgroup", "CgroupParent", "CredentialSpec", "OomKillDisable", "StorageOpt"]
     {
-        host.refuse(key)?;
+        host.reject_if_set(key)?;
     }
-    Ok(Wanted { spec, settings, endpoints, missing_sources, volumes_from, devices })
+    Ok(ContainerCreate { spec, settings, endpoints, missing_sources, volumes_from, devices })
 }
 
 /// What is shown of the request as it was.
-fn asked(body: &Fields) -> Value {
+fn echoed_request(body: &Fields) -> Value {
     let config: BTreeMap<&str, &Value> =
-        SHOWN.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
+        ECHOED_CONFIG_KEYS.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
     let mut host = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
     // Clients of Docker's first versions have it there.
     if let (Some(runtime), Some(host)) = (body.peek("Runtime"), host.as_object_mut()) {
@@ -84,54 +85,54 @@ fn asked(body: &Fields) -> Value {
     json!({ "Config": config, "HostConfig": host })
 }
 
-fn config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
-    let set = |text: String| Some(text).filter(|text| !text.is_empty());
-    let image = body.text("Image")?;
+fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
+    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+    let image = body.string("Image")?;
     if image.is_empty() {
         return Err(Error::invalid("config cannot be empty in order to create a container"));
     }
-    let env = body.texts("Env")?;
-    if let Some(wrong) = env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
-        return Err(Error::invalid(format!("invalid environment variable: {wrong}")));
+    let env = body.strings("Env")?;
+    if let Some(entry) = env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
+        return Err(Error::invalid(format!("invalid environment variable: {entry}")));
     }
-    let entrypoint = body.has("Entrypoint").then(|| body.texts("Entrypoint")).transpose()?;
+    let entrypoint = body.has("Entrypoint").then(|| body.strings("Entrypoint")).transpose()?;
     Ok(ContainerSpec {
-        name: checked(name.trim_start_matches('/'))?,
+        name: validate_name(name.trim_start_matches('/'))?,
         labels: body.map("Labels")?,
         image,
         // A single empty text stands for none.
-        entrypoint: entrypoint.map(|mut words| {
-            words.retain(|word| !word.is_empty());
-            words
+        entrypoint: entrypoint.map(|mut args| {
+            args.retain(|arg| !arg.is_empty());
+            args
         }),
-        cmd: body.texts("Cmd")?,
+        cmd: body.strings("Cmd")?,
         env,
-        workdir: set(body.text("WorkingDir")?),
-        user: set(body.text("User")?),
-        hostname: set(body.text("Hostname")?),
-        domainname: set(body.text("Domainname")?),
+        workdir: non_empty(body.string("WorkingDir")?),
+        user: non_empty(body.string("User")?),
+        hostname: non_empty(body.string("Hostname")?),
+        domainname: non_empty(body.string("Domainname")?),
         tty: body.flag("Tty")?,
         stdin: body.flag("OpenStdin")?,
-        stop_signal: set(body.text("StopSignal")?),
-        stop_grace: body.number::<i64>("StopTimeout")?.map(grace),
-        healthcheck: body.maybe("Healthcheck")?.map(health).transpose()?,
+        stop_signal: non_empty(body.string("StopSignal")?),
+        stop_grace: body.number::<i64>("StopTimeout")?.map(stop_timeout),
+        healthcheck: body.optional_object("Healthcheck")?.map(parse_healthcheck).transpose()?,
         ..ContainerSpec::default()
     })
 }
 
 /// Seconds; fewer than none are a long time.
-fn grace(seconds: i64) -> Duration {
+fn stop_timeout(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::from(u32::MAX)))
 }
 
 /// Names are what Docker allows, so that they are safe wherever they are shown.
-pub fn checked(name: &str) -> Result<String> {
+pub fn validate_name(name: &str) -> Result<String> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
-    let is_good = name.len() != 1
+    let is_valid = name.len() != 1
         && !name.starts_with(['_', '.', '-'])
         && name.bytes().all(allowed)
         && name.len() <= NAME_MAX;
-    if is_good {
+    if is_valid {
         return Ok(name.to_owned());
     }
     Err(Error::invalid(format!(
@@ -144,7 +145,7 @@ pub fn checked(name: &str) -> Result<String> {
 const NAME_MAX: usize = 255;
 
 /// `Healthcheck`
-pub fn health(mut config: Fields) -> Result<Healthcheck> {
+pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
     let mut time = |key: &str| {
         let time = config.duration(key)?.filter(|time| !time.is_zero());
         Ok::<_, Error>(time)
@@ -152,7 +153,7 @@ pub fn health(mut config: Fields) -> Result<Healthcheck> {
     let (interval, timeout) = (time("Interval")?, time("Timeout")?);
     let (start_period, start_interval) = (time("StartPeriod")?, time("StartInterval")?);
     Ok(Healthcheck {
-        test: config.texts("Test")?,
+        test: config.strings("Test")?,
         interval,
         timeout,
         start_period,
@@ -162,11 +163,11 @@ pub fn health(mut config: Fields) -> Result<Healthcheck> {
 }
 
 /// `RestartPolicy`
-pub fn restart(mut policy: Fields) -> Result<RestartPolicy> {
-    let most = policy.number::<u32>("MaximumRetryCount")?.unwrap_or(0);
-    match policy.text("Name")?.as_str() {
-        "on-failure" => Ok(RestartPolicy::OnFailure(most)),
-        _ if most > 0 => Err(Error::invalid(
+pub fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
+    let max_retries = policy.number::<u32>("MaximumRetryCount")?.unwrap_or(0);
+    match policy.string("Name")?.as_str() {
+        "on-failure" => Ok(RestartPolicy::OnFailure(max_retries)),
+        _ if max_retries > 0 => Err(Error::invalid(
             "invalid restart policy: maximum retry count can only be used with 'on-failure'",
         )),
         "" | "no" => Ok(RestartPolicy::Never),
@@ -180,28 +181,28 @@ pub fn restart(mut policy: Fields) -> Result<RestartPolicy> {
 }
 
 /// All drivers that keep a log on the node are one here.
-fn log(mut config: Fields) -> Result<LogLimits> {
-    let (kind, options) = (config.text("Type")?, config.map("Config")?);
+fn parse_log_config(mut config: Fields) -> Result<LogLimits> {
+    let (kind, options) = (config.string("Type")?, config.map("Config")?);
     match kind.as_str() {
         "none" => return Ok(LogLimits { max_size: 0, max_files: 1 }),
         "" | "json-file" | "local" => {}
         other => {
-            let text = format!("logger: no log driver named '{other}' is registered");
-            return Err(Error::invalid(text));
+            let message = format!("logger: no log driver named '{other}' is registered");
+            return Err(Error::invalid(message));
         }
     }
     let mut limits = LogLimits::default();
     for (key, value) in &options {
-        let wrong = || Error::invalid(format!("invalid log option {key} \"{value}\""));
+        let invalid = || Error::invalid(format!("invalid log option {key} \"{value}\""));
         match key.as_str() {
             "max-size" => {
-                let size = swarm_api::size::parse_ram(value).map_err(|_| wrong())?;
-                limits.max_size = u64::try_from(size).map_err(|_| wrong())?;
+                let size = swarm_api::size::parse_ram(value).map_err(|_| invalid())?;
+                limits.max_size = u64::try_from(size).map_err(|_| invalid())?;
             }
-            "max-file" => limits.max_files = value.parse().map_err(|_| wrong())?,
+            "max-file" => limits.max_files = value.parse().map_err(|_| invalid())?,
             // They change how the log is written down, not what is in it.
             "compress" | "mode" | "max-buffer-size" => {}
-            other => return Err(Error::not_built(&format!("log option {other}"))),
+            other => return Err(Error::unsupported(&format!("log option {other}"))),
         }
     }
     Ok(limits)

@@ -3,11 +3,11 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use serde_json::json;
-use swarm_api::{InfoResponse, LocalState, NodeRole, text};
+use swarm_api::{InfoResponse, LocalState, NodeRole, sanitize};
 use swarm_client::CallError;
-use swarm_containers::ContainersError;
 use swarm_engine::EngineError;
 use swarm_engine::image::ImageError;
+use swarm_standalone::ContainersError;
 use tonic::{Code, Status};
 
 /// Why a request was not carried out.
@@ -42,18 +42,18 @@ impl Error {
     }
 
     /// 501: `what` is Docker's, and is not built here.
-    pub fn not_built(what: &str) -> Self {
+    pub fn unsupported(feature: &str) -> Self {
         Self::new(
             StatusCode::NOT_IMPLEMENTED,
-            format!("{what} is not supported by this daemon yet"),
+            format!("{feature} is not supported by this daemon yet"),
         )
     }
 }
 
 /// What Docker says on nodes that are in no cluster; clients know it by its first words.
-const NO_CLUSTER: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker \
+const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker \
      swarm join\" to connect this node to swarm and try again.";
-const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
+const NOT_MANAGER_WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
      modify cluster state. Please run this command on a manager node or promote the current node \
      to a manager.";
 
@@ -85,51 +85,52 @@ impl From<EngineError> for Error {
             | EngineError::ImageNotFound(_)
             | EngineError::VolumeNotFound(_) => StatusCode::NOT_FOUND,
             EngineError::AlreadyExists { .. }
-            | EngineError::WrongState { .. }
+            | EngineError::InvalidState { .. }
             | EngineError::VolumeInUse { .. } => StatusCode::CONFLICT,
             EngineError::InvalidSpec { .. }
             | EngineError::InvalidVolume { .. }
             | EngineError::NotExecutable { .. } => StatusCode::BAD_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let text = match error {
+        let message = match error {
             // There is no container yet, and its name may be one that nobody has chosen.
-            EngineError::InvalidSpec { .. } => error.without_name(),
+            EngineError::InvalidSpec { .. } => error.short_message(),
             _ => error.to_string(),
         };
-        Self { exit_code: error.exit_code(), ..Self::new(status, text) }
+        Self { exit_code: error.exit_code(), ..Self::new(status, message) }
     }
 }
 
 impl From<ContainersError> for Error {
     fn from(error: ContainersError) -> Self {
         use ContainersError::{
-            Engine, Invalid, Names, Net, NetworkExists, NetworkInUse, NetworkNotFound, NoAnswer,
-            NoManager, NoNet, NotAttached, OfTask, PortTaken, Predefined, State, WrongState,
+            AttachRejected, DialFailed, Dns, Engine, Invalid, InvalidState, ManagedByTask,
+            ManagerUnavailable, Net, NetUnavailable, NetworkExists, NetworkInUse, NetworkNotFound,
+            PortInUse, Predefined, State,
         };
         let status = match error {
             Engine(error) => return error.into(),
             // Scripts look for these words.
-            PortTaken { port, holder } => {
-                let text = format!(
+            PortInUse { port, holder } => {
+                let message = format!(
                     "Bind for 0.0.0.0:{port} failed: port is already allocated (by {holder})"
                 );
-                return Self::new(StatusCode::INTERNAL_SERVER_ERROR, text);
+                return Self::new(StatusCode::INTERNAL_SERVER_ERROR, message);
             }
             // Docker's own words, with a capital.
-            NotAttached { .. } | NoManager { .. } => {
+            AttachRejected { .. } | ManagerUnavailable { .. } => {
                 let status = match error {
-                    NoManager { .. } => StatusCode::SERVICE_UNAVAILABLE,
+                    ManagerUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
                     _ => StatusCode::FORBIDDEN,
                 };
                 return Self::new(status, error.to_string().replacen("could", "Could", 1));
             }
             Invalid(_) => StatusCode::BAD_REQUEST,
-            NoAnswer { .. } => StatusCode::BAD_GATEWAY,
+            DialFailed { .. } => StatusCode::BAD_GATEWAY,
             NetworkNotFound(_) => StatusCode::NOT_FOUND,
             NetworkInUse { .. } | Predefined(_) => StatusCode::FORBIDDEN,
-            NetworkExists(_) | OfTask(_) | WrongState(_) => StatusCode::CONFLICT,
-            Names(_) | Net(_) | NoNet(_) | State(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            NetworkExists(_) | ManagedByTask(_) | InvalidState(_) => StatusCode::CONFLICT,
+            Dns(_) | Net(_) | NetUnavailable(_) | State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }
@@ -143,7 +144,7 @@ impl From<ImageError> for Error {
             | ImageError::NotInRegistry { .. }
             | ImageError::Unauthorized { .. }
             | ImageError::ManagersOnly { .. }
-            | ImageError::WrongPlatform { .. }
+            | ImageError::NoMatchingPlatform { .. }
             // The beginning of several ids may be a name too, as `ada`.
             | ImageError::Ambiguous { .. } => StatusCode::NOT_FOUND,
             ImageError::InvalidReference { .. }
@@ -153,7 +154,7 @@ impl From<ImageError> for Error {
             | ImageError::Invalid(_)
             | ImageError::Unsupported(_)
             | ImageError::UnsafeEntry { .. }
-            | ImageError::OverLimit { .. } => StatusCode::BAD_REQUEST,
+            | ImageError::LimitExceeded { .. } => StatusCode::BAD_REQUEST,
             ImageError::Conflict { .. } => StatusCode::CONFLICT,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
@@ -165,13 +166,14 @@ impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
         let unavailable = |message: String| Self::new(StatusCode::SERVICE_UNAVAILABLE, message);
         match error {
-            CallError::Refused(status) => status.into(),
+            CallError::Rejected(status) => status.into(),
             CallError::NotManager(info) => unavailable(not_a_manager(&info)),
-            CallError::NoLeader(_) | CallError::Lost => unavailable(error.to_string()),
-            CallError::Open(why) => {
-                let why = Self::from(*why).message;
-                let text = "it is not known whether the change was made: look before repeating it";
-                Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{text} ({why})"))
+            CallError::NoLeader(_) | CallError::ConnectionLost => unavailable(error.to_string()),
+            CallError::Indeterminate(cause) => {
+                let cause = Self::from(*cause).message;
+                let message =
+                    "it is not known whether the change was made: look before repeating it";
+                Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{message} ({cause})"))
             }
         }
     }
@@ -179,8 +181,8 @@ impl From<CallError> for Error {
 
 fn not_a_manager(info: &InfoResponse) -> String {
     match info.state() {
-        LocalState::Inactive => NO_CLUSTER.into(),
-        LocalState::InCluster if info.role() == NodeRole::Worker => WORKER.into(),
+        LocalState::Inactive => NOT_IN_SWARM.into(),
+        LocalState::InCluster if info.role() == NodeRole::Worker => NOT_MANAGER_WORKER.into(),
         LocalState::Locked => "Swarm is encrypted and needs to be unlocked before it can be used. \
              Please use \"docker swarm unlock\" to unlock it."
             .into(),
@@ -192,11 +194,11 @@ fn not_a_manager(info: &InfoResponse) -> String {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        let mut told = json!({ "message": text::error_message(&self) });
+        let mut body = json!({ "message": sanitize::error_message(&self) });
         if let Some(code) = self.exit_code {
-            told["exitCode"] = json!(code);
+            body["exitCode"] = json!(code);
         }
-        (self.status, Json(told)).into_response()
+        (self.status, Json(body)).into_response()
     }
 }
 
@@ -205,21 +207,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_have_docker_s_statuses() {
-        let code = |status: Status| Error::from(CallError::Refused(status)).status.as_u16();
+    fn maps_grpc_codes_to_docker_statuses() {
+        let code = |status: Status| Error::from(CallError::Rejected(status)).status.as_u16();
         assert_eq!(code(Status::failed_precondition("in use")), 400);
         assert_eq!(code(Status::already_exists("taken")), 409);
         assert_eq!(code(Status::aborted("update out of sequence")), 500);
     }
 
     #[test]
-    fn a_node_that_manages_nothing_is_unavailable_and_says_so_as_docker_does() {
+    fn non_manager_returns_503_with_docker_message() {
         let mut info = InfoResponse::default();
         let error = |info: &InfoResponse| Error::from(CallError::NotManager(info.clone().into()));
         assert!(error(&info).message.contains("docker swarm init"));
         info.set_state(LocalState::InCluster);
-        let refused = error(&info);
-        assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
-        assert!(refused.message.starts_with("This node is not a swarm manager. Worker"));
+        let err = error(&info);
+        assert_eq!(err.status, StatusCode::SERVICE_UNAVAILABLE);
+        assert!(err.message.starts_with("This node is not a swarm manager. Worker"));
     }
 }

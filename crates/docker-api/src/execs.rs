@@ -10,25 +10,25 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
-use swarm_api::time::nanos_of;
+use swarm_api::time::unix_nanos;
 use swarm_engine::{Command, SessionTerminal, TerminalSize};
 
 use crate::error::{Error, Result};
 use crate::events::{Event, Events};
 
 /// How long a command is remembered that does not run.
-const KEPT: Duration = Duration::from_secs(300);
+const RETENTION: Duration = Duration::from_secs(300);
 /// Most commands at a time, those among them that have ended. Each one that runs costs several descriptors.
-const MAX: usize = 4096;
+const MAX_EXECS: usize = 4096;
 
 /// Most bytes of all their arguments and variables.
-const BYTES_MAX: usize = 64 << 20;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// Letters of a command that events tell.
-const TOLD: usize = 4096;
+const MAX_EVENT_COMMAND_LEN: usize = 4096;
 
 /// What a client asked to run, and for which of its streams.
 #[derive(Debug, Clone, Default)]
-pub struct Wanted {
+pub struct ExecConfig {
     /// Id of the container.
     pub container: String,
     pub command: Command,
@@ -42,8 +42,8 @@ pub struct Wanted {
     pub keys: DetachKeys,
 }
 
-impl Wanted {
-    fn bytes(&self) -> usize {
+impl ExecConfig {
+    fn size_bytes(&self) -> usize {
         self.command.args.iter().chain(&self.command.env).map(String::len).sum()
     }
 }
@@ -52,19 +52,19 @@ impl Wanted {
 #[derive(Debug)]
 pub struct Exec {
     pub id: String,
-    pub wanted: Wanted,
+    pub config: ExecConfig,
     state: Mutex<State>,
     /// Whom it tells of itself, and what the events have in common.
-    told: Option<(Events, Event)>,
+    emitter: Option<(Events, Event)>,
 }
 
 #[derive(Debug)]
 enum State {
     /// Not started, since this moment.
-    Made(Instant),
+    Created(Instant),
     Running(Option<SessionTerminal>),
     /// With this exit code, at this moment.
-    Ended(i32, Instant),
+    Exited(i32, Instant),
 }
 
 /// All commands by their ids. Clones are the same ones.
@@ -73,80 +73,80 @@ pub struct Execs(Arc<Mutex<HashMap<String, Arc<Exec>>>>);
 
 impl Execs {
     /// Remembers a command, which tells `told` of itself. Returns its id.
-    pub fn make(&self, wanted: Wanted, told: Option<(Events, Event)>) -> Result<String> {
-        let mut all = self.0.lock();
-        all.retain(|_, exec| exec.is_needed());
-        let bytes: usize = all.values().map(|exec| exec.wanted.bytes()).sum();
-        if all.len() >= MAX || bytes + wanted.bytes() > BYTES_MAX {
-            let text = format!(
+    pub fn create(&self, config: ExecConfig, emitter: Option<(Events, Event)>) -> Result<String> {
+        let mut execs = self.0.lock();
+        execs.retain(|_, exec| exec.should_retain());
+        let bytes: usize = execs.values().map(|exec| exec.config.size_bytes()).sum();
+        if execs.len() >= MAX_EXECS || bytes + config.size_bytes() > MAX_TOTAL_BYTES {
+            let message = format!(
                 "{} commands run in containers already, or have just ended: wait",
-                all.len()
+                execs.len()
             );
-            return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, text));
+            return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
         let id: String = rand::random::<[u8; 32]>().iter().map(|b| format!("{b:02x}")).collect();
-        let state = Mutex::new(State::Made(Instant::now()));
-        let told = told.map(|(events, event)| (events, event.with("execID", &id)));
-        let exec = Exec { id: id.clone(), wanted, state, told };
-        exec.tell("exec_create", None);
-        all.insert(id.clone(), Arc::new(exec));
+        let state = Mutex::new(State::Created(Instant::now()));
+        let emitter = emitter.map(|(events, event)| (events, event.with("execID", &id)));
+        let exec = Exec { id: id.clone(), config, state, emitter };
+        exec.emit("exec_create", None);
+        execs.insert(id.clone(), Arc::new(exec));
         Ok(id)
     }
 
     /// The command with this id.
     pub fn get(&self, id: &str) -> Result<Arc<Exec>> {
-        let found = self.0.lock().get(id).cloned();
-        found.ok_or_else(|| Error::not_found(format!("No such exec instance: {id}")))
+        let exec = self.0.lock().get(id).cloned();
+        exec.ok_or_else(|| Error::not_found(format!("No such exec instance: {id}")))
     }
 }
 
 impl Exec {
-    fn is_needed(&self) -> bool {
+    fn should_retain(&self) -> bool {
         match *self.state.lock() {
             State::Running(_) => true,
-            State::Made(since) | State::Ended(_, since) => since.elapsed() < KEPT,
+            State::Created(since) | State::Exited(_, since) => since.elapsed() < RETENTION,
         }
     }
 
     /// Begins its only run.
-    pub fn begin(&self) -> Result<()> {
+    pub fn start(&self) -> Result<()> {
         let mut state = self.state.lock();
-        let what = match *state {
-            State::Made(_) => {
+        let reason = match *state {
+            State::Created(_) => {
                 *state = State::Running(None);
-                self.tell("exec_start", None);
+                self.emit("exec_start", None);
                 return Ok(());
             }
             State::Running(_) => "is already running",
-            State::Ended(..) => "has already run",
+            State::Exited(..) => "has already run",
         };
-        let text = format!("Error: Exec command {} {what}", self.id);
-        Err(Error::new(StatusCode::CONFLICT, text))
+        let message = format!("Error: Exec command {} {reason}", self.id);
+        Err(Error::new(StatusCode::CONFLICT, message))
     }
 
     /// It has this terminal while it runs.
-    pub fn has(&self, terminal: Option<SessionTerminal>) {
+    pub fn set_terminal(&self, terminal: Option<SessionTerminal>) {
         *self.state.lock() = State::Running(terminal);
     }
 
     /// It has ended with this exit code.
-    pub fn end(&self, code: i32) {
-        let before = mem::replace(&mut *self.state.lock(), State::Ended(code, Instant::now()));
-        if !matches!(before, State::Ended(..)) {
-            self.tell("exec_die", Some(code));
+    pub fn finish(&self, code: i32) {
+        let previous = mem::replace(&mut *self.state.lock(), State::Exited(code, Instant::now()));
+        if !matches!(previous, State::Exited(..)) {
+            self.emit("exec_die", Some(code));
         }
     }
 
     /// Docker has the command in the name of what happens to it, until it ends.
-    fn tell(&self, what: &str, code: Option<i32>) {
-        let Some((events, event)) = &self.told else { return };
-        let event = Event { at: nanos_of(SystemTime::now()), ..event.clone() };
-        events.tell(match code {
-            Some(code) => Event { action: what.to_owned(), ..event }.with("exitCode", code),
+    fn emit(&self, action: &str, code: Option<i32>) {
+        let Some((events, event)) = &self.emitter else { return };
+        let event = Event { time_nano: unix_nanos(SystemTime::now()), ..event.clone() };
+        events.emit(match code {
+            Some(code) => Event { action: action.to_owned(), ..event }.with("exitCode", code),
             None => {
-                let command = self.wanted.command.args.join(" ");
-                let command: String = command.chars().take(TOLD).collect();
-                Event { action: format!("{what}: {command}"), ..event }
+                let command = self.config.command.args.join(" ");
+                let command: String = command.chars().take(MAX_EVENT_COMMAND_LEN).collect();
+                Event { action: format!("{action}: {command}"), ..event }
             }
         });
     }
@@ -159,21 +159,22 @@ impl Exec {
                 Ok(())
             }
             _ => {
-                let text = format!("exec command {} has no terminal now", self.id);
-                Err(Error::new(StatusCode::CONFLICT, text))
+                let message = format!("exec command {} has no terminal now", self.id);
+                Err(Error::new(StatusCode::CONFLICT, message))
             }
         }
     }
 
     /// `GET /exec/{id}/json`. The process id is always 0, which Docker shows as long as there is none: the shim does not tell it.
-    pub fn shown(&self) -> Value {
-        let Wanted { container, command, has_terminal, stdin, stdout, stderr, .. } = &self.wanted;
-        let (program, arguments) =
+    pub fn inspect(&self) -> Value {
+        let ExecConfig { container, command, has_terminal, stdin, stdout, stderr, .. } =
+            &self.config;
+        let (entrypoint, arguments) =
             command.args.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
         let (is_running, code) = match *self.state.lock() {
-            State::Made(_) => (false, None),
+            State::Created(_) => (false, None),
             State::Running(_) => (true, None),
-            State::Ended(code, _) => (false, Some(code)),
+            State::Exited(code, _) => (false, Some(code)),
         };
         json!({
             "ID": self.id,
@@ -181,7 +182,7 @@ impl Exec {
             "ExitCode": code,
             "ProcessConfig": {
                 "tty": has_terminal,
-                "entrypoint": program,
+                "entrypoint": entrypoint,
                 "arguments": arguments,
                 "privileged": command.privileged,
                 "user": command.user.as_deref().unwrap_or_default(),
@@ -191,7 +192,7 @@ impl Exec {
             "OpenStdout": stdout,
             "CanRemove": code.is_some(),
             "ContainerID": container,
-            "DetachKeys": self.wanted.detach_keys,
+            "DetachKeys": self.config.detach_keys,
             "Pid": 0,
         })
     }
@@ -202,22 +203,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_runs_once_and_its_exit_code_is_kept() {
+    fn exec_runs_once_and_retains_exit_code() {
         let execs = Execs::default();
         let args = vec!["ls".to_owned(), "-l".to_owned()];
         let command = Command { args, ..Command::default() };
-        let id = execs.make(Wanted { command, ..Wanted::default() }, None).unwrap();
+        let id = execs.create(ExecConfig { command, ..ExecConfig::default() }, None).unwrap();
         let exec = execs.get(&id).unwrap();
-        assert_eq!(exec.shown()["ExitCode"], Value::Null);
-        exec.begin().unwrap();
-        assert_eq!(exec.shown()["Running"], true);
-        assert_eq!(exec.begin().unwrap_err().status, StatusCode::CONFLICT);
+        assert_eq!(exec.inspect()["ExitCode"], Value::Null);
+        exec.start().unwrap();
+        assert_eq!(exec.inspect()["Running"], true);
+        assert_eq!(exec.start().unwrap_err().status, StatusCode::CONFLICT);
         assert!(exec.resize(TerminalSize::default()).is_err());
-        exec.end(3);
-        assert!(exec.begin().unwrap_err().message.ends_with("has already run"));
-        let shown = execs.get(&id).unwrap().shown();
-        assert_eq!((&shown["ExitCode"], &shown["Running"]), (&json!(3), &json!(false)));
-        assert_eq!(shown["ProcessConfig"]["arguments"], json!(["-l"]));
+        exec.finish(3);
+        assert!(exec.start().unwrap_err().message.ends_with("has already run"));
+        let actual = execs.get(&id).unwrap().inspect();
+        assert_eq!((&actual["ExitCode"], &actual["Running"]), (&json!(3), &json!(false)));
+        assert_eq!(actual["ProcessConfig"]["arguments"], json!(["-l"]));
         assert_eq!(execs.get("x").unwrap_err().status, StatusCode::NOT_FOUND);
     }
 }

@@ -29,14 +29,14 @@ pub struct Fields {
 }
 
 /// A body takes no longer than this: a client that sends it byte by byte keeps nothing here.
-const BODY_WITHIN: Duration = Duration::from_secs(60);
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<S: Send + Sync> FromRequest<S> for Fields {
     type Rejection = Error;
 
     /// The body of a request; an empty one is an object without fields.
     async fn from_request(request: Request, state: &S) -> Result<Self> {
-        let body = timeout(BODY_WITHIN, Bytes::from_request(request, state))
+        let body = timeout(BODY_TIMEOUT, Bytes::from_request(request, state))
             .await
             .map_err(|_| Error::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time"))?
             .map_err(|error| Error::new(error.status(), error.body_text()))?;
@@ -64,7 +64,7 @@ impl Fields {
                 let values = map.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
                 Ok(Fields { path, values: values.collect(), _memory: None })
             }
-            other => Err(mismatch(&path, "an object", &other)),
+            other => Err(type_mismatch(&path, "an object", &other)),
         }
     }
 
@@ -84,16 +84,16 @@ impl Fields {
     }
 
     /// How error messages name `key`: `TaskTemplate.ContainerSpec.Image`.
-    pub fn name(&self, key: &str) -> String {
+    pub fn field_path(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
 
     /// A text; empty if there is none.
-    pub fn text(&mut self, key: &str) -> Result<String> {
+    pub fn string(&mut self, key: &str) -> Result<String> {
         match self.take(key) {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text),
-            other => Err(mismatch(&self.name(key), "a string", &other)),
+            other => Err(type_mismatch(&self.field_path(key), "a string", &other)),
         }
     }
 
@@ -102,7 +102,7 @@ impl Fields {
         match self.take(key) {
             Value::Null => Ok(false),
             Value::Bool(flag) => Ok(flag),
-            other => Err(mismatch(&self.name(key), "true or false", &other)),
+            other => Err(type_mismatch(&self.field_path(key), "true or false", &other)),
         }
     }
 
@@ -120,11 +120,11 @@ impl Fields {
         match number.and_then(|number| T::try_from(number).ok()) {
             Some(number) => Ok(Some(number)),
             None => {
-                let (least, most) = (T::min_value(), T::max_value());
-                let wanted = format!("a whole number from {least} to {most}");
+                let (min, max) = (T::min_value(), T::max_value());
+                let expected = format!("a whole number from {min} to {max}");
                 Err(match value {
-                    Value::Number(number) => unwanted(&self.name(key), &wanted, &number),
-                    value => mismatch(&self.name(key), &wanted, &value),
+                    Value::Number(number) => type_error(&self.field_path(key), &expected, &number),
+                    value => type_mismatch(&self.field_path(key), &expected, &value),
                 })
             }
         }
@@ -135,7 +135,7 @@ impl Fields {
         match self.take(key) {
             Value::Null => Ok(0.0),
             Value::Number(number) => Ok(number.as_f64().unwrap_or_default()),
-            other => Err(mismatch(&self.name(key), "a number", &other)),
+            other => Err(type_mismatch(&self.field_path(key), "a number", &other)),
         }
     }
 
@@ -145,51 +145,52 @@ impl Fields {
     }
 
     /// What the word stands for; the first of `words` if there is none.
-    pub fn word<T: Copy>(&mut self, key: &str, words: &[(&str, T)]) -> Result<T> {
-        let text = self.text(key)?;
-        let same = |(word, _): &&(&str, T)| text.eq_ignore_ascii_case(word);
-        let found = words.iter().find(same).or_else(|| words.first().filter(|_| text.is_empty()));
-        found.map(|(_, value)| *value).ok_or_else(|| {
-            let words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+    pub fn one_of<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Result<T> {
+        let text = self.string(key)?;
+        let is_match = |(name, _): &&(&str, T)| text.eq_ignore_ascii_case(name);
+        let choice =
+            choices.iter().find(is_match).or_else(|| choices.first().filter(|_| text.is_empty()));
+        choice.map(|(_, value)| *value).ok_or_else(|| {
+            let choices: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
             Error::invalid(format!(
                 "invalid {} \"{text}\": want {}",
-                self.name(key),
-                words.join(" or ")
+                self.field_path(key),
+                choices.join(" or ")
             ))
         })
     }
 
     /// An object, if there is one.
-    pub fn maybe(&mut self, key: &str) -> Result<Option<Fields>> {
+    pub fn optional_object(&mut self, key: &str) -> Result<Option<Fields>> {
         if self.has(key) { self.object(key).map(Some) } else { Ok(None) }
     }
 
     /// An object; one without fields if there is none.
     pub fn object(&mut self, key: &str) -> Result<Fields> {
-        Fields::new(self.name(key), self.take(key))
+        Fields::new(self.field_path(key), self.take(key))
     }
 
     /// Every object of a list.
     pub fn objects(&mut self, key: &str) -> Result<Vec<Fields>> {
-        let name = self.name(key);
+        let name = self.field_path(key);
         let items = items(&name, self.take(key))?.into_iter().enumerate();
-        items.map(|(at, item)| Fields::new(format!("{name}[{at}]"), item)).collect()
+        items.map(|(index, item)| Fields::new(format!("{name}[{index}]"), item)).collect()
     }
 
     /// An object whose keys are names: for each, its object, or all objects of its list.
-    pub fn named(&mut self, key: &str) -> Result<Vec<(String, Vec<Fields>)>> {
-        let path = self.name(key);
+    pub fn named_objects(&mut self, key: &str) -> Result<Vec<(String, Vec<Fields>)>> {
+        let path = self.field_path(key);
         let map = match self.take(key) {
             Value::Null => return Ok(Vec::new()),
             Value::Object(map) => map,
-            other => return Err(mismatch(&path, "objects by name", &other)),
+            other => return Err(type_mismatch(&path, "objects by name", &other)),
         };
         let entry = |(name, value): (String, Value)| {
             let path = format!("{path}.{name}");
             let values = match value {
                 Value::Null => Vec::new(),
                 Value::Array(items) => items,
-                one => vec![one],
+                value => vec![value],
             };
             let objects = values.into_iter().map(|value| Fields::new(path.clone(), value));
             Ok((name, objects.collect::<Result<_>>()?))
@@ -198,33 +199,33 @@ impl Fields {
     }
 
     /// Every text of a list. A single text is a list of one, as in Docker's `Cmd`.
-    pub fn texts(&mut self, key: &str) -> Result<Vec<String>> {
-        texts(&self.name(key), self.take(key))
+    pub fn strings(&mut self, key: &str) -> Result<Vec<String>> {
+        strings(&self.field_path(key), self.take(key))
     }
 
     /// Every list of texts of a list.
-    pub fn lists(&mut self, key: &str) -> Result<Vec<Vec<String>>> {
-        let name = self.name(key);
-        items(&name, self.take(key))?.into_iter().map(|item| texts(&name, item)).collect()
+    pub fn string_lists(&mut self, key: &str) -> Result<Vec<Vec<String>>> {
+        let name = self.field_path(key);
+        items(&name, self.take(key))?.into_iter().map(|item| strings(&name, item)).collect()
     }
 
     /// Texts by name, such as labels.
     pub fn map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
-        let name = self.name(key);
+        let name = self.field_path(key);
         let entry = |(key, value)| match value {
             Value::String(text) => Ok((key, text)),
             Value::Null => Ok((key, String::new())),
-            other => Err(mismatch(&name, "strings by name", &other)),
+            other => Err(type_mismatch(&name, "strings by name", &other)),
         };
         match self.take(key) {
             Value::Null => Ok(BTreeMap::new()),
             Value::Object(map) => map.into_iter().map(entry).collect(),
-            other => Err(mismatch(&name, "strings by name", &other)),
+            other => Err(type_mismatch(&name, "strings by name", &other)),
         }
     }
 
     /// Refuses `key` if it is set to anything that would have an effect.
-    pub fn refuse(&mut self, key: &str) -> Result<()> {
+    pub fn reject_if_set(&mut self, key: &str) -> Result<()> {
         let is_empty = match self.take(key) {
             Value::Null | Value::Bool(false) => true,
             Value::Number(number) => number.as_f64() == Some(0.0),
@@ -233,7 +234,7 @@ impl Fields {
             Value::Object(fields) => fields.is_empty(),
             Value::Bool(true) => false,
         };
-        if is_empty { Ok(()) } else { Err(Error::not_built(&self.name(key))) }
+        if is_empty { Ok(()) } else { Err(Error::unsupported(&self.field_path(key))) }
     }
 }
 
@@ -242,20 +243,20 @@ fn items(name: &str, value: Value) -> Result<Vec<Value>> {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) => Ok(items),
         text @ Value::String(_) => Ok(vec![text]),
-        other => Err(mismatch(name, "a list", &other)),
+        other => Err(type_mismatch(name, "a list", &other)),
     }
 }
 
-fn texts(name: &str, value: Value) -> Result<Vec<String>> {
+fn strings(name: &str, value: Value) -> Result<Vec<String>> {
     let text = |item| match item {
         Value::String(text) => Ok(text),
-        other => Err(mismatch(name, "a list of strings", &other)),
+        other => Err(type_mismatch(name, "a list of strings", &other)),
     };
     items(name, value)?.into_iter().map(text).collect()
 }
 
-fn mismatch(name: &str, wanted: &str, value: &Value) -> Error {
-    let found = match value {
+fn type_mismatch(name: &str, expected: &str, value: &Value) -> Error {
+    let actual = match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
@@ -264,11 +265,11 @@ fn mismatch(name: &str, wanted: &str, value: &Value) -> Error {
         Value::Object(_) => "an object",
     };
     let name = if name.is_empty() { "the body" } else { name };
-    unwanted(name, wanted, &found)
+    type_error(name, expected, &actual)
 }
 
-fn unwanted(name: &str, wanted: &str, found: &dyn Display) -> Error {
-    Error::invalid(format!("invalid JSON: {name} must be {wanted}, not {found}"))
+fn type_error(name: &str, expected: &str, actual: &dyn Display) -> Error {
+    Error::invalid(format!("invalid JSON: {name} must be {expected}, not {actual}"))
 }
 
 #[cfg(test)]
@@ -282,43 +283,44 @@ mod tests {
     }
 
     #[test]
-    fn keys_match_without_regard_to_case_and_null_is_absent() {
+    fn keys_are_case_insensitive_and_null_is_absent() {
         let mut spec = fields(json!({"name": "web", "LABELS": {"a": "b"}, "Mode": null}));
-        assert_eq!(spec.text("Name").unwrap(), "web");
+        assert_eq!(spec.string("Name").unwrap(), "web");
         assert_eq!(spec.map("Labels").unwrap()["a"], "b");
-        assert!(!spec.has("Mode") && spec.object("Mode").unwrap().text("x").unwrap().is_empty());
+        assert!(!spec.has("Mode") && spec.object("Mode").unwrap().string("x").unwrap().is_empty());
     }
 
     #[test]
-    fn a_wrong_type_is_told_with_the_whole_path() {
+    fn type_errors_include_field_path() {
         let mut spec = fields(json!({"A": {"B": [{"C": 1}]}}));
         let mut inner = spec.object("A").unwrap().objects("B").unwrap().remove(0);
-        let said = inner.text("C").unwrap_err().message;
-        assert_eq!(said, "invalid JSON: A.B[0].C must be a string, not a number");
-        for (value, found) in [(json!(300), "300"), (json!(1.5), "1.5"), (json!("1"), "a string")] {
-            let said = fields(json!({"N": value})).number::<u8>("N").unwrap_err().message;
-            let wanted = "invalid JSON: N must be a whole number from 0 to 255, not ";
-            assert_eq!(said.strip_prefix(wanted), Some(found), "{said}");
+        let message = inner.string("C").unwrap_err().message;
+        assert_eq!(message, "invalid JSON: A.B[0].C must be a string, not a number");
+        for (value, actual) in [(json!(300), "300"), (json!(1.5), "1.5"), (json!("1"), "a string")]
+        {
+            let message = fields(json!({"N": value})).number::<u8>("N").unwrap_err().message;
+            let expected = "invalid JSON: N must be a whole number from 0 to 255, not ";
+            assert_eq!(message.strip_prefix(expected), Some(actual), "{message}");
         }
     }
 
     #[test]
-    fn a_word_is_one_of_those_allowed_and_the_first_one_if_it_is_left_out() {
-        let words = [("vip", 1), ("dnsrr", 2)];
+    fn one_of_validates_and_defaults_to_first_choice() {
+        let choices = [("vip", 1), ("dnsrr", 2)];
         let mut spec = fields(json!({"Mode": "DNSRR", "Other": "x"}));
         assert_eq!(
-            (spec.word("Mode", &words).unwrap(), spec.word("None", &words).unwrap()),
+            (spec.one_of("Mode", &choices).unwrap(), spec.one_of("None", &choices).unwrap()),
             (2, 1)
         );
-        let said = spec.word("Other", &words).unwrap_err().message;
-        assert_eq!(said, "invalid Other \"x\": want vip or dnsrr");
+        let message = spec.one_of("Other", &choices).unwrap_err().message;
+        assert_eq!(message, "invalid Other \"x\": want vip or dnsrr");
         assert!(fields(json!({"Delay": -1})).duration("Delay").is_err());
     }
 
     #[test]
-    fn what_would_have_an_effect_is_refused_by_name() {
+    fn rejects_unsupported_field_when_set() {
         let mut spec = fields(json!({"Runtime": "plugin", "Isolation": ""}));
-        assert!(spec.refuse("Isolation").is_ok());
-        assert!(spec.refuse("Runtime").unwrap_err().message.starts_with("Runtime is not"));
+        assert!(spec.reject_if_set("Isolation").is_ok());
+        assert!(spec.reject_if_set("Runtime").unwrap_err().message.starts_with("Runtime is not"));
     }
 }

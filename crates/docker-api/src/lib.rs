@@ -24,28 +24,28 @@
 
 mod access;
 mod api;
-mod changes;
+mod audit;
+mod authz;
 mod container_spec;
-mod elsewhere;
-mod entrance;
+mod drain_body;
 mod error;
 mod events;
 mod execs;
 mod fields;
+mod hijack;
 mod list;
+mod listener;
 mod logs;
-mod operator;
+mod node_proxy;
 mod query;
-mod record;
 mod redact;
 mod registry_auth;
 mod route_pattern;
 mod routes;
 mod server;
+mod service_cache;
 mod service_spec;
-mod service_texts;
-mod unread;
-mod upgraded;
+mod uncancellable;
 mod user;
 mod version;
 
@@ -60,80 +60,82 @@ use tokio_util::task::TaskTracker;
 use tower::{ServiceExt, service_fn};
 
 pub use access::Access;
-use access::ByAccess;
-pub use api::{Api, Assigned, Facts};
-use elsewhere::{Elsewhere, PassedOn, READ_ONLY_HEADER};
-pub use entrance::{Entrance, Guest, Socket, TOO_MANY_CONNECTIONS};
-pub use user::{Speak, User};
+use access::Routers;
+pub use api::{Api, NodeAssignments, SystemInfo};
+pub use listener::{ClientConn, Listener, Socket, TOO_MANY_CONNECTIONS};
+use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
+pub use user::{ClientFactory, User};
 
 /// What clients get, at any number of entrances: clones share it.
 #[derive(Clone)]
-pub struct Answers {
-    routes: ByAccess,
+pub struct ApiServer {
+    routes: Routers,
     /// Requests that change something.
-    changes: TaskTracker,
+    mutations: TaskTracker,
     stopping: CancellationToken,
 }
 
-impl Answers {
+impl ApiServer {
     /// Those of `api`. A client whom the managers know is answered by what `speak` gives him.
-    pub fn of(api: Api, speak: Speak) -> Self {
-        let product = version::product(&api.facts().version);
-        let (changes, stopping) = (TaskTracker::new(), api.stopping().clone());
-        let elsewhere = Elsewhere::new(api.clone());
-        let full = answered(api.clone(), elsewhere.clone(), changes.clone());
-        let look = from_fn_with_state(api.clone(), access::read_only);
-        let restricted = answered(api.read_only(), elsewhere.clone(), changes.clone());
-        let seen = Router::new().fallback_service(restricted).layer(look);
-        let [full, read_only] = [full, seen].map(|routes| version::router(routes, &product));
-        let of_user = changes.clone();
-        let personal = Arc::new(move |user: User| {
-            let client = speak(&user);
+    pub fn new(api: Api, client_factory: ClientFactory) -> Self {
+        let product = version::server_version(&api.system_info().version);
+        let (mutations, stopping) = (TaskTracker::new(), api.stopping().clone());
+        let proxy = NodeProxy::new(api.clone());
+        let full = build_router(api.clone(), proxy.clone(), mutations.clone());
+        let read_only_layer = from_fn_with_state(api.clone(), access::enforce_read_only);
+        let restricted = build_router(api.read_only(), proxy.clone(), mutations.clone());
+        let read_only_routes = Router::new().fallback_service(restricted).layer(read_only_layer);
+        let [full, read_only] =
+            [full, read_only_routes].map(|routes| version::router(routes, &product));
+        let user_mutations = mutations.clone();
+        let per_user = Arc::new(move |user: User| {
+            let client = client_factory(&user);
             let api = api.for_user(user, client);
-            let elsewhere = elsewhere.by(api.clone());
-            version::router(answered(api, elsewhere, of_user.clone()), &product)
+            let proxy = proxy.with_api(api.clone());
+            version::router(build_router(api, proxy, user_mutations.clone()), &product)
         });
-        Self { routes: ByAccess { full, read_only, personal }, changes, stopping }
+        Self { routes: Routers { full, read_only, per_user }, mutations, stopping }
     }
 
     /// Gives them on one connection, which comes from another daemon: for somebody who may do everything, or for `user`.
-    pub async fn converse<S>(self, connection: S, user: Option<User>)
+    pub async fn serve_connection<S>(self, connection: S, user: Option<User>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let access = Access::Full;
-        let read_only = self.routes.clone().of(Access::ReadOnly, user.clone());
-        let full = self.routes.of(access, user);
+        let read_only = self.routes.clone().select(Access::ReadOnly, user.clone());
+        let full = self.routes.select(access, user);
         let routes = Router::new().fallback_service(service_fn(move |request: Request| {
             let is_read_only = request.headers().contains_key(READ_ONLY_HEADER);
             if is_read_only { read_only.clone() } else { full.clone() }.oneshot(request)
         }));
-        let (is_busy, until) = (Arc::default(), CancellationToken::new());
+        let (is_busy, evicted) = (Arc::default(), CancellationToken::new());
         let account = swarm_budget::current();
-        let guest = Guest { stream: connection, access, user: None, account, is_busy, until };
-        server::answer(guest, None, routes.layer(Extension(PassedOn)), self.stopping).await;
+        let conn = ClientConn { stream: connection, access, user: None, account, is_busy, evicted };
+        server::serve_connection(conn, None, routes.layer(Extension(Forwarded)), self.stopping)
+            .await;
     }
 
     /// Gives them to the clients of `entrance` until cancelled.
-    pub async fn serve<E: Entrance>(self, entrance: E, cancel: CancellationToken) {
-        server::serve(entrance, self.routes, cancel).await;
-        self.changes.close();
+    pub async fn serve<E: Listener>(self, listener: E, cancel: CancellationToken) {
+        server::serve(listener, self.routes, cancel).await;
+        self.mutations.close();
         // One that takes longer is as if the daemon had been killed.
-        let _ = tokio::time::timeout(server::DRAIN, self.changes.wait()).await;
+        let _ = tokio::time::timeout(server::DRAIN_TIMEOUT, self.mutations.wait()).await;
     }
 }
 
 /// All routes over `api`, for whoever asks by it.
-fn answered(api: Api, elsewhere: Elsewhere, changes: TaskTracker) -> Router {
+fn build_router(api: Api, proxy: NodeProxy, mutations: TaskTracker) -> Router {
     // A layer of all routes themselves would copy each of them.
-    let mut routes = Router::new().fallback_service(routes::all(api.clone()));
-    routes = routes.layer(map_response(record::mark_handled));
+    let mut routes = Router::new().fallback_service(routes::router(api.clone()));
+    routes = routes.layer(map_response(audit::mark_handled));
     if api.user().is_some_and(|user| !user.is_admin()) {
         // Where the container is, which may be elsewhere.
-        routes = routes.layer(from_fn_with_state(api.clone(), operator::judge));
+        routes = routes.layer(from_fn_with_state(api.clone(), authz::authorize));
     }
     routes
-        .layer(from_fn_with_state(api, record::note))
-        .layer(from_fn_with_state(elsewhere, elsewhere::pass_on))
-        .layer(from_fn_with_state(changes, changes::finish))
+        .layer(from_fn_with_state(api, audit::audit_request))
+        .layer(from_fn_with_state(proxy, node_proxy::proxy_request))
+        .layer(from_fn_with_state(mutations, uncancellable::run_to_completion))
 }

@@ -11,11 +11,11 @@ use serde_json::Value;
 
 use crate::error::{Error, Result};
 
-pub use matching::{TRUTH, is_true};
+pub use matching::{BOOL_VALUES, is_true};
 pub use pattern::Patterns;
 
 /// Most values of all filters together. `docker service ls` sends one for each service.
-const MAX_VALUES: usize = 2048;
+const MAX_FILTER_VALUES: usize = 2048;
 
 /// Parameters in their order; one may come more than once.
 #[derive(Debug, Default)]
@@ -25,13 +25,13 @@ impl<S: Sync> FromRequestParts<S> for Query {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        Self::of_uri(&parts.uri)
+        Self::from_uri(&parts.uri)
     }
 }
 
 impl Query {
     /// Parses the query string of `uri`.
-    pub fn of_uri(uri: &axum::http::Uri) -> Result<Self> {
+    pub fn from_uri(uri: &axum::http::Uri) -> Result<Self> {
         axum::extract::Query::try_from_uri(uri)
             .map(|axum::extract::Query(pairs)| Query(pairs))
             .map_err(|error| Error::invalid(error.to_string()))
@@ -39,32 +39,32 @@ impl Query {
 
     /// Of these parameters.
     #[cfg(test)]
-    pub fn of(pairs: &[(&str, &str)]) -> Self {
+    pub fn from_pairs(pairs: &[(&str, &str)]) -> Self {
         Query(pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect())
     }
 
     /// The first value of `name`; empty if there is none.
-    pub fn text(&self, name: &str) -> &str {
+    pub fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
     /// All values of `name`.
-    pub fn texts(&self, name: &str) -> Vec<&str> {
+    pub fn get_all(&self, name: &str) -> Vec<&str> {
         self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect()
     }
 
     /// Whether `name` is set to anything but Docker's words for no.
     pub fn flag(&self, name: &str) -> bool {
-        !matches!(self.text(name).to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
+        !matches!(self.get(name).to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
     }
 
     /// Seconds since 1970, with up to nine digits after the point, as nanoseconds; `None` if the parameter is absent or empty.
     pub fn time(&self, name: &str) -> Result<Option<i64>> {
-        let text = self.text(name);
+        let text = self.get(name);
         if text.is_empty() {
             return Ok(None);
         }
-        nanos(text).map(Some).ok_or_else(|| {
+        parse_unix_nanos(text).map(Some).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid {name} '{text}': want seconds since 1970, as 1700000000.5"
             ))
@@ -73,7 +73,7 @@ impl Query {
 
     /// The version of a `noun` that an update is based on, which every update must name.
     pub fn version(&self, noun: &str) -> Result<swarm_api::Version> {
-        let text = self.text("version");
+        let text = self.get("version");
         let index = text.parse().map_err(|_| {
             Error::invalid(format!("invalid {noun} version '{text}': want a whole number"))
         })?;
@@ -82,11 +82,12 @@ impl Query {
 
     /// The filters, each of which is one of `allowed`.
     pub fn filters(&self, allowed: &[&str]) -> Result<Filters> {
-        let filters = Filters::parse(self.text("filters"))?;
+        let filters = Filters::parse(self.get("filters"))?;
         let count: usize = filters.0.values().map(Vec::len).sum();
-        if count > MAX_VALUES {
-            let text = format!("invalid filters: {count} values, at most {MAX_VALUES} are allowed");
-            return Err(Error::invalid(text));
+        if count > MAX_FILTER_VALUES {
+            let message =
+                format!("invalid filters: {count} values, at most {MAX_FILTER_VALUES} are allowed");
+            return Err(Error::invalid(message));
         }
         match filters.0.keys().find(|key| !allowed.contains(&key.as_str())) {
             Some(unknown) => Err(Error::invalid(format!(
@@ -98,7 +99,7 @@ impl Query {
     }
 }
 
-fn nanos(text: &str) -> Option<i64> {
+fn parse_unix_nanos(text: &str) -> Option<i64> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_fraction = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
     let fraction = is_fraction.then(|| format!("{fraction:0<9}"))?;
@@ -124,7 +125,7 @@ impl Filters {
                 .collect(),
             Value::Object(set) => Ok(set
                 .into_iter()
-                .filter(|(_, wanted)| wanted != &Value::Bool(false))
+                .filter(|(_, enabled)| enabled != &Value::Bool(false))
                 .map(|(value, _)| value)
                 .collect()),
             _ => Err(invalid()),
@@ -136,21 +137,21 @@ impl Filters {
     }
 
     /// What managers look at: the beginnings of ids and names, and labels.
-    pub fn of_objects(&self) -> swarm_api::Filters {
+    pub fn to_object_filters(&self) -> swarm_api::Filters {
         let pair = |text: &String| match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), value.to_owned()),
             None => (text.clone(), String::new()),
         };
         swarm_api::Filters {
-            ids: self.of("id").to_vec(),
-            name_prefixes: self.of("name").to_vec(),
-            labels: self.of("label").iter().map(pair).collect(),
+            ids: self.values("id").to_vec(),
+            name_prefixes: self.values("name").to_vec(),
+            labels: self.values("label").iter().map(pair).collect(),
             ..swarm_api::Filters::default()
         }
     }
 
     /// The values of `key`.
-    pub fn of(&self, key: &str) -> &[String] {
+    pub fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
 }
@@ -160,30 +161,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_read_to_the_nanosecond() {
-        assert_eq!(nanos("12"), Some(12_000_000_000));
-        assert_eq!(nanos("12.5"), Some(12_500_000_000));
-        assert_eq!(nanos("1.000000001"), Some(1_000_000_001));
+    fn parses_timestamps_with_nanosecond_precision() {
+        assert_eq!(parse_unix_nanos("12"), Some(12_000_000_000));
+        assert_eq!(parse_unix_nanos("12.5"), Some(12_500_000_000));
+        assert_eq!(parse_unix_nanos("1.000000001"), Some(1_000_000_001));
         for bad in ["", "x", "1.x", "1.0000000001", "99999999999999", "2024-01-01T00:00:00Z"] {
-            assert_eq!(nanos(bad), None, "{bad}");
+            assert_eq!(parse_unix_nanos(bad), None, "{bad}");
         }
     }
 
     #[test]
-    fn filters_are_read_in_both_forms() {
+    fn parses_array_and_map_filters() {
         let list = Filters::parse(r#"{"label":["a=b"],"id":["x","y"]}"#).unwrap();
         let set = r#"{"label":{"a=b":true,"c":false},"id":{"x":true,"y":true}}"#;
         assert_eq!(Filters::parse(set).unwrap(), list);
-        assert_eq!(list.of("id"), ["x", "y"]);
+        assert_eq!(list.values("id"), ["x", "y"]);
         for bad in ["x", "[]", r#"{"id":"x"}"#, r#"{"id":[1]}"#] {
             assert!(Filters::parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn a_filter_that_does_not_exist_is_named() {
+    fn rejects_unknown_filter() {
         let query = Query(vec![("filters".into(), r#"{"nam":["x"]}"#.into())]);
-        let said = query.filters(&["id", "name"]).unwrap_err().message;
-        assert_eq!(said, "invalid filter 'nam': allowed are id, name");
+        let message = query.filters(&["id", "name"]).unwrap_err().message;
+        assert_eq!(message, "invalid filter 'nam': allowed are id, name");
     }
 }

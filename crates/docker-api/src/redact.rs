@@ -76,9 +76,9 @@ fn config(inspect: &mut Value) {
     }
 }
 
-fn replace(document: &mut Value, pointer: &str, with: Value) {
+fn replace(document: &mut Value, pointer: &str, replacement: Value) {
     if let Some(value) = document.pointer_mut(pointer) {
-        *value = with;
+        *value = replacement;
     }
 }
 

@@ -14,8 +14,8 @@ use swarm_engine::image;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-const HEADER: &str = "x-registry-auth";
-const HEADER_OF_ALL: &str = "x-registry-config";
+const AUTH_HEADER: &str = "x-registry-auth";
+const CONFIG_HEADER: &str = "x-registry-config";
 
 /// Clients write it with and without padding.
 const BASE64: GeneralPurpose = {
@@ -24,8 +24,8 @@ const BASE64: GeneralPurpose = {
 };
 
 /// The credentials in `headers` for the registry of `image`, if there are any.
-pub fn of(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
-    let Some(header) = headers.get(HEADER) else { return Ok(None) };
+pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
+    let Some(header) = headers.get(AUTH_HEADER) else { return Ok(None) };
     let json = BASE64.decode(header).map_err(|_| invalid("want base 64 for URLs"))?;
     if json.is_empty() {
         return Ok(None);
@@ -39,26 +39,26 @@ pub fn of(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
 }
 
 /// All credentials that a client has, by the registries that they are for. Builds get them.
-pub fn all(headers: &HeaderMap) -> Result<BTreeMap<String, image::RegistryAuth>> {
-    let Some(header) = headers.get(HEADER_OF_ALL) else { return Ok(BTreeMap::new()) };
+pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image::RegistryAuth>> {
+    let Some(header) = headers.get(CONFIG_HEADER) else { return Ok(BTreeMap::new()) };
     let json = BASE64.decode(header).map_err(|_| invalid("want base 64 for URLs"))?;
     if json.is_empty() {
         return Ok(BTreeMap::new());
     }
     let body = json!({ "all": serde_json::from_slice::<Value>(&json).unwrap_or_default() });
-    let mut known = BTreeMap::new();
-    for (address, fields) in Fields::parse(body.to_string().as_bytes())?.named("all")? {
+    let mut auths = BTreeMap::new();
+    for (address, fields) in Fields::parse(body.to_string().as_bytes())?.named_objects("all")? {
         let Some(fields) = fields.into_iter().next() else { continue };
         let Some([user, password, token]) = credentials(fields)? else { continue };
         if let Some(auth) = image::RegistryAuth::new(&user, &password, &token) {
-            known.insert(registry(&address).to_owned(), auth);
+            auths.insert(registry_name(&address).to_owned(), auth);
         }
     }
-    Ok(known)
+    Ok(auths)
 }
 
 /// The name of a registry by the address that clients know it by. None stands for Docker Hub.
-pub fn registry(address: &str) -> &str {
+pub fn registry_name(address: &str) -> &str {
     let name = address.split_once("://").map_or(address, |(_, rest)| rest);
     match name.split('/').next().unwrap_or_default() {
         "" | "index.docker.io" | "registry-1.docker.io" => "docker.io",
@@ -66,24 +66,24 @@ pub fn registry(address: &str) -> &str {
     }
 }
 
-fn invalid(why: &str) -> Error {
-    Error::invalid(format!("invalid X-Registry-Auth header: {why}"))
+fn invalid(reason: &str) -> Error {
+    Error::invalid(format!("invalid X-Registry-Auth header: {reason}"))
 }
 
 /// The user, the password and the token; `None` if all are empty.
 fn credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
-    fields.refuse("registrytoken")?;
-    let (mut username, mut password) = (fields.text("username")?, fields.text("password")?);
-    let both = fields.text("auth")?;
-    if username.is_empty() && !both.is_empty() {
-        let pair = base64::engine::general_purpose::STANDARD.decode(both).ok();
+    fields.reject_if_set("registrytoken")?;
+    let (mut username, mut password) = (fields.string("username")?, fields.string("password")?);
+    let encoded = fields.string("auth")?;
+    if username.is_empty() && !encoded.is_empty() {
+        let pair = base64::engine::general_purpose::STANDARD.decode(encoded).ok();
         let pair = pair.and_then(|pair| String::from_utf8(pair).ok());
         let pair = pair.as_deref().and_then(|pair| pair.split_once(':'));
         let (user, secret) =
             pair.ok_or_else(|| invalid("auth must be USER:PASSWORD in base 64"))?;
         (username, password) = (user.to_owned(), secret.to_owned());
     }
-    let identity_token = fields.text("identitytoken")?;
+    let identity_token = fields.string("identitytoken")?;
     if username.is_empty() && password.is_empty() && identity_token.is_empty() {
         return Ok(None);
     }
@@ -94,37 +94,40 @@ fn credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
 mod tests {
     use super::*;
 
-    fn of_json(json: &str) -> Result<Option<RegistryAuth>> {
+    fn parse_json(json: &str) -> Result<Option<RegistryAuth>> {
         let header = base64::engine::general_purpose::URL_SAFE.encode(json).parse().unwrap();
-        of(&HeaderMap::from_iter([(HEADER.parse().unwrap(), header)]), "r.example:5000/web:1")
+        for_image(
+            &HeaderMap::from_iter([(AUTH_HEADER.parse().unwrap(), header)]),
+            "r.example:5000/web:1",
+        )
     }
 
     #[test]
-    fn credentials_are_for_the_registry_of_the_image() {
+    fn credentials_are_scoped_to_image_registry() {
         let auth =
-            of_json(r#"{"username":"u","password":"p","serveraddress":"x"}"#).unwrap().unwrap();
+            parse_json(r#"{"username":"u","password":"p","serveraddress":"x"}"#).unwrap().unwrap();
         assert_eq!((auth.registry.as_str(), auth.username.as_str()), ("r.example:5000", "u"));
         // "u:p?"
-        let auth = of_json(r#"{"auth":"dTpwPw=="}"#).unwrap().unwrap();
+        let auth = parse_json(r#"{"auth":"dTpwPw=="}"#).unwrap().unwrap();
         assert_eq!((auth.username.as_str(), auth.password.as_str()), ("u", "p?"));
     }
 
     #[test]
-    fn a_build_gets_the_credentials_of_all_registries() {
+    fn build_receives_credentials_for_all_registries() {
         let json = r#"{"https://index.docker.io/v1/":{"username":"u","password":"p"},"r:5000":{}}"#;
         let header = base64::engine::general_purpose::URL_SAFE.encode(json).parse().unwrap();
-        let headers = HeaderMap::from_iter([(HEADER_OF_ALL.parse().unwrap(), header)]);
-        let known = all(&headers).unwrap();
-        assert_eq!(known.into_keys().collect::<Vec<_>>(), ["docker.io"]);
+        let headers = HeaderMap::from_iter([(CONFIG_HEADER.parse().unwrap(), header)]);
+        let auths = for_all_registries(&headers).unwrap();
+        assert_eq!(auths.into_keys().collect::<Vec<_>>(), ["docker.io"]);
     }
 
     #[test]
-    fn empty_credentials_are_none_and_broken_ones_are_refused() {
-        assert_eq!(of(&HeaderMap::new(), "web").unwrap(), None);
-        for none in ["{}", "null", "", r#"{"username":""}"#] {
-            assert_eq!(of_json(none).unwrap(), None, "{none}");
+    fn ignores_empty_and_rejects_malformed_credentials() {
+        assert_eq!(for_image(&HeaderMap::new(), "web").unwrap(), None);
+        for empty in ["{}", "null", "", r#"{"username":""}"#] {
+            assert_eq!(parse_json(empty).unwrap(), None, "{empty}");
         }
-        assert!(of_json("{").unwrap_err().message.contains("X-Registry-Auth"));
-        assert!(of_json(r#"{"registrytoken":"t"}"#).is_err());
+        assert!(parse_json("{").unwrap_err().message.contains("X-Registry-Auth"));
+        assert!(parse_json(r#"{"registrytoken":"t"}"#).is_err());
     }
 }

@@ -27,7 +27,7 @@ use crate::api::Api;
 use crate::error::Error;
 
 /// First parts of paths that Docker's daemon answers.
-const KINDS: &[&str] = &[
+const RESOURCES: &[&str] = &[
     "auth",
     "build",
     "commit",
@@ -52,14 +52,14 @@ const KINDS: &[&str] = &[
 ];
 
 /// Largest body of a request, bytes: what managers take of a client at most.
-const BODY_MAX: usize = 8 << 20;
+const MAX_BODY_SIZE: usize = 8 << 20;
 
 /// All routes over `api`.
-pub fn all(api: Api) -> Router {
+pub fn router(api: Api) -> Router {
     registered()
-        .fallback(unknown)
-        .method_not_allowed_fallback(unknown)
-        .layer(DefaultBodyLimit::max(BODY_MAX))
+        .fallback(fallback)
+        .method_not_allowed_fallback(fallback)
+        .layer(DefaultBodyLimit::max(MAX_BODY_SIZE))
         .with_state(api)
 }
 
@@ -87,11 +87,11 @@ pub fn registered() -> Router<Api> {
 }
 
 /// Docker's calls that are not built are refused by name, all else does not exist.
-async fn unknown(request: Request) -> Error {
+async fn fallback(request: Request) -> Error {
     let path = request.uri().path();
     match path.split('/').nth(1) {
-        Some(kind) if KINDS.contains(&kind) => {
-            Error::not_built(&format!("{} {path}", request.method()))
+        Some(kind) if RESOURCES.contains(&kind) => {
+            Error::unsupported(&format!("{} {path}", request.method()))
         }
         _ => Error::new(StatusCode::NOT_FOUND, "page not found"),
     }

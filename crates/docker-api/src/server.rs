@@ -26,40 +26,40 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-use crate::access::ByAccess;
-use crate::entrance::{Entrance, Guest};
+use crate::access::Routers;
+use crate::drain_body::DrainOnDrop;
 use crate::error::Error;
-use crate::unread::Whole;
+use crate::listener::{ClientConn, Listener};
 
 /// Open connections: more than tools of a host keep, few enough that a flood of them costs little memory.
-const CONNECTIONS_MAX: usize = 2304;
+const MAX_CONNECTIONS: usize = 2304;
 /// Most memory for what a connection has sent and nobody has read. Longest headers are those with credentials of registries.
-const BUFFER_MAX: usize = 64 << 10;
+const MAX_BUFFER_SIZE: usize = 64 << 10;
 /// A client that sends no request for so long is idle: it opens another connection when it has one.
-const REQUEST_WITHIN: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Requests that are being answered when the daemon stops end by then.
-pub const DRAIN: Duration = Duration::from_secs(2);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// After an error of accept (out of descriptors) the next try waits.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves `routes` at `entrance` until cancelled.
-pub async fn serve<E: Entrance>(entrance: E, routes: ByAccess, cancel: CancellationToken) {
-    let entrance = Arc::new(entrance);
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+pub async fn serve<E: Listener>(listener: E, routes: Routers, cancel: CancellationToken) {
+    let listener = Arc::new(listener);
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let connections = TaskTracker::new();
-    while let Some(accepted) = cancel.run_until_cancelled(accept(&*entrance, &places)).await {
+    while let Some(accepted) = cancel.run_until_cancelled(accept(&*listener, &permits)).await {
         match accepted {
-            Ok((newcomer, place)) => {
-                let (entrance, routes) = (entrance.clone(), routes.clone());
+            Ok((incoming, permit)) => {
+                let (listener, routes) = (listener.clone(), routes.clone());
                 let cancel = cancel.clone();
                 connections.spawn(async move {
-                    converse(&*entrance, newcomer, routes, cancel).await;
-                    drop(place);
+                    handle_connection(&*listener, incoming, routes, cancel).await;
+                    drop(permit);
                 });
             }
             Err(error) => {
                 tracing::warn!(%error, "could not accept a connection for Docker's API");
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -68,27 +68,27 @@ pub async fn serve<E: Entrance>(entrance: E, routes: ByAccess, cancel: Cancellat
 }
 
 /// The next connection, once there is a place for it: until then it waits in the kernel's queue.
-async fn accept<E: Entrance>(
-    entrance: &E,
-    places: &Arc<Semaphore>,
-) -> io::Result<(E::Newcomer, OwnedSemaphorePermit)> {
-    let place = places.clone().acquire_owned().await.map_err(io::Error::other)?;
-    Ok((entrance.accept().await?, place))
+async fn accept<E: Listener>(
+    listener: &E,
+    permits: &Arc<Semaphore>,
+) -> io::Result<(E::Incoming, OwnedSemaphorePermit)> {
+    let permit = permits.clone().acquire_owned().await.map_err(io::Error::other)?;
+    Ok((listener.accept().await?, permit))
 }
 
-async fn converse<E: Entrance>(
-    entrance: &E,
-    newcomer: E::Newcomer,
-    routes: ByAccess,
+async fn handle_connection<E: Listener>(
+    listener: &E,
+    incoming: E::Incoming,
+    routes: Routers,
     cancel: CancellationToken,
 ) {
-    let admitted = cancel.run_until_cancelled(entrance.admit(newcomer)).await;
-    let Some(mut guest) = admitted.flatten() else { return };
-    let (account, evicted) = (guest.account.clone(), guest.until.clone());
+    let admitted = cancel.run_until_cancelled(listener.admit(incoming)).await;
+    let Some(mut client) = admitted.flatten() else { return };
+    let (account, evicted) = (client.account.clone(), client.evicted.clone());
     let serving = async move {
-        let routes = routes.of(guest.access, guest.user.take());
-        let handle = E::handle(&guest.stream);
-        answer(guest, handle, routes, cancel).await;
+        let routes = routes.select(client.access, client.user.take());
+        let handle = E::dup_socket(&client.stream);
+        serve_connection(client, handle, routes, cancel).await;
     };
     match account {
         // A throttled connection would notice its eviction late, and keep other callers from connecting until then.
@@ -98,7 +98,11 @@ async fn converse<E: Entrance>(
 }
 
 /// Routes a request within the budget of `account`.
-async fn route(routes: Router, account: Option<Account>, request: Request<Whole>) -> Response {
+async fn route(
+    routes: Router,
+    account: Option<Account>,
+    request: Request<DrainOnDrop>,
+) -> Response {
     let handler = |request: Request<Body>| async move {
         let Ok(response) = routes.oneshot(request).await;
         response
@@ -114,72 +118,72 @@ async fn route(routes: Router, account: Option<Account>, request: Request<Whole>
 }
 
 /// Answers a client that was let in, until it has gone. See [`Entrance::handle`] for the second handle.
-pub async fn answer<S>(
-    guest: Guest<S>,
+pub async fn serve_connection<S>(
+    client: ClientConn<S>,
     handle: Option<UnixStream>,
     routes: Router,
     cancel: CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Guest { stream, account, is_busy, until, .. } = guest;
+    let ClientConn { stream, account, is_busy, evicted, .. } = client;
     let service = service_fn(move |request: Request<Incoming>| {
         is_busy.store(true, Ordering::Relaxed);
-        let response = route(routes.clone(), account.clone(), Whole::of(request));
+        let response = route(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
         let is_busy = is_busy.clone();
         async move { Ok::<_, Infallible>(idle_after(response.await, is_busy)) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .half_close(handle.is_some())
-        .max_buf_size(BUFFER_MAX)
-        .header_read_timeout(REQUEST_WITHIN)
+        .max_buf_size(MAX_BUFFER_SIZE)
+        .header_read_timeout(IDLE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = hang_up(handle) => return,
-        () = until.cancelled() => return,
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
+        () = wait_for_hangup(handle) => return,
+        () = evicted.cancelled() => return,
         () = cancel.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            match timeout(DRAIN, connection).await {
-                Ok(ended) => ended,
+            match timeout(DRAIN_TIMEOUT, connection).await {
+                Ok(result) => result,
                 // The client does not read, or its stream has no end.
                 Err(_) => return,
             }
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "a connection for Docker's API ended early");
     }
 }
 
 /// Says when it is dropped that the client is no longer being answered.
-struct Answering(Arc<AtomicBool>);
+struct BusyGuard(Arc<AtomicBool>);
 
-impl Drop for Answering {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }
 }
 
 /// The same answer, after which the client counts as idle. A connection that becomes a stream is busy until its end.
-fn idle_after(answer: Response, is_busy: Arc<AtomicBool>) -> Response {
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return answer;
+fn idle_after(response: Response, is_busy: Arc<AtomicBool>) -> Response {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return response;
     }
-    let answering = Answering(is_busy);
-    answer.map(|body| {
+    let guard = BusyGuard(is_busy);
+    response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            let _until_sent = &answering;
+            let _until_sent = &guard;
             frame
         }))
     })
 }
 
 /// Waits until the client has closed both directions of its connection.
-async fn hang_up(handle: Option<UnixStream>) {
+async fn wait_for_hangup(handle: Option<UnixStream>) {
     let Some(handle) = handle else { return pending().await };
     while let Ok(ready) = handle.ready(Interest::WRITABLE).await {
         if ready.is_write_closed() {
@@ -215,8 +219,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        let personal = Arc::new(|_| Router::new());
-        let routes = ByAccess { full: routes.clone(), read_only: routes, personal };
+        let per_user = Arc::new(|_| Router::new());
+        let routes = Routers { full: routes.clone(), read_only: routes, per_user };
         let cancel = CancellationToken::new();
         let socket = Socket { listener, access: Access::Full };
         let serving = tokio::spawn(serve(socket, routes, cancel.clone()));
@@ -224,82 +228,86 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_without_end_does_not_hold_up_the_daemon_s_stop() {
+    async fn endless_stream_does_not_block_shutdown() {
         let endless =
             || async { Body::from_stream(futures::stream::pending::<io::Result<String>>()) };
         let (mut client, cancel, serving) = connect(Router::new().route("/", get(endless))).await;
-        let mut answer = [0; 15];
-        client.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"HTTP/1.1 200 OK");
+        let mut response = [0; 15];
+        client.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"HTTP/1.1 200 OK");
         cancel.cancel();
-        timeout(DRAIN * 5, serving).await.expect("the server ends").unwrap();
+        timeout(DRAIN_TIMEOUT * 5, serving).await.expect("the server ends").unwrap();
     }
 
     /// Tells when it is dropped.
-    struct Watched(Arc<Notify>);
+    struct DropNotifier(Arc<Notify>);
 
-    impl Drop for Watched {
+    impl Drop for DropNotifier {
         fn drop(&mut self) {
             self.0.notify_one();
         }
     }
 
     #[tokio::test]
-    async fn who_is_refused_may_send_all_of_a_body_and_hears_why() {
-        let refuse = || async { (StatusCode::CONFLICT, "because") };
-        let (mut client, ..) = open(Router::new().route("/", post(refuse))).await;
+    async fn rejected_request_body_is_drained() {
+        let reject = || async { (StatusCode::CONFLICT, "because") };
+        let (mut client, ..) = open(Router::new().route("/", post(reject))).await;
         let body = vec![b'x'; 8 << 20];
         let head = format!("POST / HTTP/1.1\r\nHost: d\r\nContent-Length: {}\r\n", body.len());
         client.write_all(head.as_bytes()).await.unwrap();
         client.write_all(b"Connection: close\r\n\r\n").await.unwrap();
         client.write_all(&body).await.expect("all is taken");
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 409 ") && answer.ends_with("because"), "{answer}");
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(
+            response.starts_with("HTTP/1.1 409 ") && response.ends_with("because"),
+            "{response}"
+        );
     }
 
     #[tokio::test]
-    async fn a_client_is_busy_until_it_has_its_whole_answer() {
+    async fn connection_is_busy_until_response_is_sent() {
         let busy = |status| {
             let is_busy = Arc::new(AtomicBool::new(true));
-            let answer = Response::builder().status(status).body(Body::from("text")).unwrap();
-            (idle_after(answer, is_busy.clone()), is_busy)
+            let response = Response::builder().status(status).body(Body::from("text")).unwrap();
+            (idle_after(response, is_busy.clone()), is_busy)
         };
-        let (answer, is_busy) = busy(StatusCode::OK);
+        let (response, is_busy) = busy(StatusCode::OK);
         assert!(is_busy.load(Ordering::Relaxed));
-        assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "text");
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "text");
         assert!(!is_busy.load(Ordering::Relaxed));
-        let (answer, is_busy) = busy(StatusCode::SWITCHING_PROTOCOLS);
-        drop(answer);
+        let (response, is_busy) = busy(StatusCode::SWITCHING_PROTOCOLS);
+        drop(response);
         assert!(is_busy.load(Ordering::Relaxed));
     }
 
     #[tokio::test]
-    async fn who_sends_no_more_is_answered_and_who_has_hung_up_is_not_waited_for() {
-        let (asked, go, dropped) = <(Arc<Notify>, Arc<Notify>, Arc<Notify>)>::default();
-        let (begun, going, ended) = (asked.clone(), go.clone(), dropped.clone());
+    async fn half_close_gets_response_and_hangup_cancels_request() {
+        let (started, resume, dropped) = <(Arc<Notify>, Arc<Notify>, Arc<Notify>)>::default();
+        let (on_start, on_resume, on_drop) = (started.clone(), resume.clone(), dropped.clone());
         let slow = move || {
-            let (begun, going, watched) = (begun.clone(), going.clone(), Watched(ended.clone()));
+            let (on_start, on_resume, notifier) =
+                (on_start.clone(), on_resume.clone(), DropNotifier(on_drop.clone()));
             async move {
-                begun.notify_one();
-                going.notified().await;
-                drop(watched);
+                on_start.notify_one();
+                on_resume.notified().await;
+                drop(notifier);
                 "done"
             }
         };
         let routes = Router::new().route("/", get(slow));
         let (mut client, ..) = connect(routes.clone()).await;
-        asked.notified().await;
+        started.notified().await;
         client.shutdown().await.unwrap();
         tokio::task::yield_now().await;
-        go.notify_one();
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.ends_with("done"), "{answer}");
+        resume.notify_one();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("done"), "{response}");
         dropped.notified().await;
         let (client, ..) = connect(routes).await;
-        asked.notified().await;
+        started.notified().await;
         drop(client);
-        timeout(DRAIN * 5, dropped.notified()).await.expect("its request ends");
+        timeout(DRAIN_TIMEOUT * 5, dropped.notified()).await.expect("its request ends");
     }
 }

@@ -3,8 +3,8 @@
 
 mod container;
 mod endpoint;
+mod extensions;
 pub mod mount;
-mod own;
 mod policy;
 
 use swarm_api::service_spec::Mode;
@@ -17,74 +17,74 @@ use swarm_api::{
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub use own::keep as keep_own;
+pub use extensions::preserve as preserve_extensions;
 
 /// The spec that `spec` says.
-pub fn read(mut spec: Fields) -> Result<ServiceSpec> {
-    let mut name = spec.text("Name")?;
+pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
+    let mut name = spec.string("Name")?;
     if name.is_empty() {
         name = swarm_api::name::random();
     }
     let mut task = task(spec.object("TaskTemplate")?)?;
     let networks = networks(&mut spec)?;
-    let has_own_networks = task.networks.is_empty() && !networks.is_empty();
-    if has_own_networks {
+    let legacy_networks = task.networks.is_empty() && !networks.is_empty();
+    if legacy_networks {
         task.networks = networks;
     }
-    let mut read = ServiceSpec {
+    let mut service = ServiceSpec {
         annotations: Some(Annotations { name, labels: spec.map("Labels")? }),
         task: Some(task),
         mode: mode(spec.object("Mode")?)?,
-        update: spec.maybe("UpdateConfig")?.map(policy::update).transpose()?,
-        rollback: spec.maybe("RollbackConfig")?.map(policy::update).transpose()?,
-        endpoint: spec.maybe("EndpointSpec")?.map(endpoint::endpoint).transpose()?,
-        has_own_networks,
+        update: spec.optional_object("UpdateConfig")?.map(policy::update).transpose()?,
+        rollback: spec.optional_object("RollbackConfig")?.map(policy::update).transpose()?,
+        endpoint: spec.optional_object("EndpointSpec")?.map(endpoint::endpoint).transpose()?,
+        legacy_networks,
         ..ServiceSpec::default()
     };
-    own::read(&mut spec, &mut read)?;
-    Ok(read)
+    extensions::parse(&mut spec, &mut service)?;
+    Ok(service)
 }
 
 /// As Docker has it: one task, and as many at a time as there are to be.
 fn mode(mut modes: Fields) -> Result<Option<Mode>> {
-    let mut found = Vec::new();
-    if let Some(mut mode) = modes.maybe("Replicated")? {
+    let mut parsed = Vec::new();
+    if let Some(mut mode) = modes.optional_object("Replicated")? {
         let replicas = mode.number("Replicas")?.unwrap_or(1);
-        found.push(Mode::Replicated(ReplicatedMode { replicas }));
+        parsed.push(Mode::Replicated(ReplicatedMode { replicas }));
     }
-    if modes.maybe("Global")?.is_some() {
-        found.push(Mode::Global(GlobalMode {}));
+    if modes.optional_object("Global")?.is_some() {
+        parsed.push(Mode::Global(GlobalMode {}));
     }
-    if let Some(mut mode) = modes.maybe("ReplicatedJob")? {
+    if let Some(mut mode) = modes.optional_object("ReplicatedJob")? {
         let max_concurrent = mode.number("MaxConcurrent")?.unwrap_or(1);
         let total_completions = mode.number("TotalCompletions")?.unwrap_or(max_concurrent);
-        found.push(Mode::ReplicatedJob(ReplicatedJobMode { max_concurrent, total_completions }));
+        parsed.push(Mode::ReplicatedJob(ReplicatedJobMode { max_concurrent, total_completions }));
     }
-    if modes.maybe("GlobalJob")?.is_some() {
-        found.push(Mode::GlobalJob(GlobalJobMode {}));
+    if modes.optional_object("GlobalJob")?.is_some() {
+        parsed.push(Mode::GlobalJob(GlobalJobMode {}));
     }
-    match found.len() {
-        0 | 1 => Ok(found.pop()),
+    match parsed.len() {
+        0 | 1 => Ok(parsed.pop()),
         _ => Err(Error::invalid("must specify only one service mode")),
     }
 }
 
 fn task(mut task: Fields) -> Result<TaskSpec> {
-    let runtime = task.text("Runtime")?;
+    let runtime = task.string("Runtime")?;
     if !matches!(runtime.as_str(), "" | "container") {
-        return Err(Error::not_built(&format!("runtime {runtime}")));
+        return Err(Error::unsupported(&format!("runtime {runtime}")));
     }
-    task.refuse("PluginSpec")?;
-    task.refuse("NetworkAttachmentSpec")?;
-    let container = task.maybe("ContainerSpec")?;
+    task.reject_if_set("PluginSpec")?;
+    task.reject_if_set("NetworkAttachmentSpec")?;
+    let container = task.optional_object("ContainerSpec")?;
     let container =
         container.ok_or_else(|| Error::invalid("mismatched Runtime and *Spec fields"))?;
     Ok(TaskSpec {
         container: Some(container::container(container)?),
-        resources: task.maybe("Resources")?.map(requirements).transpose()?,
-        restart: task.maybe("RestartPolicy")?.map(policy::restart).transpose()?,
-        placement: task.maybe("Placement")?.map(placement).transpose()?,
-        log_driver: task.maybe("LogDriver")?.map(log_driver).transpose()?,
+        resources: task.optional_object("Resources")?.map(requirements).transpose()?,
+        restart: task.optional_object("RestartPolicy")?.map(policy::restart).transpose()?,
+        placement: task.optional_object("Placement")?.map(placement).transpose()?,
+        log_driver: task.optional_object("LogDriver")?.map(log_driver).transpose()?,
         networks: networks(&mut task)?,
         force_update: task.number("ForceUpdate")?.unwrap_or(0),
         singleton: task.flag("Singleton")?,
@@ -92,27 +92,27 @@ fn task(mut task: Fields) -> Result<TaskSpec> {
 }
 
 fn log_driver(mut driver: Fields) -> Result<LogDriver> {
-    Ok(LogDriver { name: driver.text("Name")?, options: driver.map("Options")? })
+    Ok(LogDriver { name: driver.string("Name")?, options: driver.map("Options")? })
 }
 
-fn networks(of: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
+fn networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
     let attachment = |mut config: Fields| {
         Ok(NetworkAttachmentConfig {
-            target: config.text("Target")?,
-            aliases: config.texts("Aliases")?,
+            target: config.string("Target")?,
+            aliases: config.strings("Aliases")?,
             driver_opts: config.map("DriverOpts")?,
         })
     };
-    of.objects("Networks")?.into_iter().map(attachment).collect()
+    parent.objects("Networks")?.into_iter().map(attachment).collect()
 }
 
 fn requirements(mut requirements: Fields) -> Result<ResourceRequirements> {
     // Docker has them since version 1.52 of its API.
-    requirements.refuse("SwapBytes")?;
-    requirements.refuse("MemorySwappiness")?;
+    requirements.reject_if_set("SwapBytes")?;
+    requirements.reject_if_set("MemorySwappiness")?;
     Ok(ResourceRequirements {
-        limits: requirements.maybe("Limits")?.map(resources).transpose()?,
-        reservations: requirements.maybe("Reservations")?.map(resources).transpose()?,
+        limits: requirements.optional_object("Limits")?.map(resources).transpose()?,
+        reservations: requirements.optional_object("Reservations")?.map(resources).transpose()?,
     })
 }
 
@@ -127,29 +127,29 @@ fn resources(mut amounts: Fields) -> Result<Resources> {
 }
 
 fn generic(mut resource: Fields) -> Result<GenericResource> {
-    if let Some(mut named) = resource.maybe("NamedResourceSpec")? {
-        let (kind, names) = (named.text("Kind")?, vec![named.text("Value")?]);
+    if let Some(mut named) = resource.optional_object("NamedResourceSpec")? {
+        let (kind, names) = (named.string("Kind")?, vec![named.string("Value")?]);
         return Ok(GenericResource { kind, names, count: 0 });
     }
     let mut discrete = resource.object("DiscreteResourceSpec")?;
     let count = discrete.number("Value")?.unwrap_or(0);
-    Ok(GenericResource { kind: discrete.text("Kind")?, count, names: Vec::new() })
+    Ok(GenericResource { kind: discrete.string("Kind")?, count, names: Vec::new() })
 }
 
 fn placement(mut placement: Fields) -> Result<Placement> {
     let preference = |mut preference: Fields| {
-        let spread = preference.object("Spread")?.text("SpreadDescriptor")?;
+        let spread = preference.object("Spread")?.string("SpreadDescriptor")?;
         Ok(PlacementPreference { spread })
     };
     let platform = |mut platform: Fields| {
-        Ok(Platform { architecture: platform.text("Architecture")?, os: platform.text("OS")? })
+        Ok(Platform { architecture: platform.string("Architecture")?, os: platform.string("OS")? })
     };
     let preferences = placement.objects("Preferences")?.into_iter().map(preference);
     let preferences = preferences.collect::<Result<_>>()?;
     let platforms = placement.objects("Platforms")?.into_iter().map(platform);
     let platforms = platforms.collect::<Result<_>>()?;
     Ok(Placement {
-        constraints: placement.texts("Constraints")?,
+        constraints: placement.strings("Constraints")?,
         preferences,
         platforms,
         max_replicas: placement.number("MaxReplicas")?.unwrap_or(0),

@@ -13,11 +13,11 @@ use crate::error::Error;
 #[derive(Debug, Clone)]
 pub struct User {
     pub client: ApiClient,
-    pub from: Option<SocketAddr>,
+    pub remote_addr: Option<SocketAddr>,
 }
 
 /// Gives the connection to the cluster on which a user speaks for himself.
-pub type Speak = Arc<dyn Fn(&User) -> Client + Send + Sync>;
+pub type ClientFactory = Arc<dyn Fn(&User) -> Client + Send + Sync>;
 
 impl User {
     /// Whether he may do everything.
@@ -26,10 +26,11 @@ impl User {
     }
 
     /// Says that he may not do this.
-    pub fn refusal(&self, what: &str) -> Error {
-        let (name, role) = (&self.client.name, self.client.role().word());
-        let reach = self.client.reach();
-        let text = format!("{what} is not for client {name}: with the role {role} it may {reach}");
-        Error::new(StatusCode::FORBIDDEN, text)
+    pub fn permission_denied(&self, action: &str) -> Error {
+        let (name, role) = (&self.client.name, self.client.role().as_str());
+        let permissions = self.client.describe_permissions();
+        let message =
+            format!("{action} is not for client {name}: with the role {role} it may {permissions}");
+        Error::new(StatusCode::FORBIDDEN, message)
     }
 }

@@ -12,19 +12,19 @@ use tower::ServiceExt;
 use crate::error::Error;
 
 /// Newest version. Later ones drop fields that tools of today still read.
-pub const NEWEST: Version = Version { major: 1, minor: 51 };
+pub const MAX_VERSION: Version = Version { major: 1, minor: 51 };
 /// Oldest version: some tools ask for it whatever the daemon offers.
-pub const OLDEST: Version = Version { major: 1, minor: 24 };
+pub const MIN_VERSION: Version = Version { major: 1, minor: 24 };
 
 /// The release of Docker's engine whose API this is. Tools compare it with the oldest one that they work with.
-const ENGINE: &str = "28.5.2";
+const ENGINE_VERSION: &str = "28.5.2";
 
 /// Bytes of a refusal.
-const REFUSAL_MAX: usize = 4096;
+const MAX_ERROR_SIZE: usize = 4096;
 
 /// How a daemon of our `version` is called where Docker's own would say its version.
-pub fn product(version: &str) -> String {
-    format!("{ENGINE}+swarmd.{version}")
+pub fn server_version(version: &str) -> String {
+    format!("{ENGINE_VERSION}+swarmd.{version}")
 }
 
 /// A version of the API.
@@ -58,7 +58,7 @@ struct Versioned {
 /// is how the daemon calls itself.
 pub fn router(routes: Router, product: &str) -> Router {
     let headers = [
-        ("api-version", NEWEST.to_string()),
+        ("api-version", MAX_VERSION.to_string()),
         ("docker-experimental", "false".to_owned()),
         ("ostype", "linux".to_owned()),
         ("server", format!("Docker/{product} (linux)")),
@@ -68,12 +68,12 @@ pub fn router(routes: Router, product: &str) -> Router {
         Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
     };
     let headers = headers.into_iter().filter_map(header).collect();
-    Router::new().fallback(answer).with_state(Versioned { routes, headers })
+    Router::new().fallback(dispatch).with_state(Versioned { routes, headers })
 }
 
-async fn answer(State(versioned): State<Versioned>, mut request: Request) -> Response {
-    let mut response = match enter(&mut request) {
-        Ok(()) => in_json(versioned.routes.oneshot(request).await.into_response()).await,
+async fn dispatch(State(versioned): State<Versioned>, mut request: Request) -> Response {
+    let mut response = match strip_version(&mut request) {
+        Ok(()) => to_json_error(versioned.routes.oneshot(request).await.into_response()).await,
         Err(error) => error.into_response(),
     };
     response.headers_mut().extend(versioned.headers);
@@ -81,29 +81,29 @@ async fn answer(State(versioned): State<Versioned>, mut request: Request) -> Res
 }
 
 /// A refusal in the form that clients read, also if it is the framework's own: that is plain text.
-async fn in_json(response: Response) -> Response {
+async fn to_json_error(response: Response) -> Response {
     let kind = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
     if !response.status().is_client_error() || !kind.starts_with(b"text/plain") {
         return response;
     }
     let status = response.status();
     // Without its text, the status says enough.
-    let text = to_bytes(response.into_body(), REFUSAL_MAX).await.unwrap_or_default();
+    let text = to_bytes(response.into_body(), MAX_ERROR_SIZE).await.unwrap_or_default();
     Error::new(status, String::from_utf8_lossy(&text)).into_response()
 }
 
 /// Takes the version out of the request's path.
-fn enter(request: &mut Request) -> Result<(), Error> {
+fn strip_version(request: &mut Request) -> Result<(), Error> {
     let uri = request.uri();
-    let (version, path) = split(uri.path());
-    if version > NEWEST {
+    let (version, path) = split_version(uri.path());
+    if version > MAX_VERSION {
         return Err(Error::invalid(format!(
-            "client version {version} is too new. Maximum supported API version is {NEWEST}"
+            "client version {version} is too new. Maximum supported API version is {MAX_VERSION}"
         )));
     }
-    if version < OLDEST {
+    if version < MIN_VERSION {
         return Err(Error::invalid(format!(
-            "client version {version} is too old. Minimum supported API version is {OLDEST}, \
+            "client version {version} is too old. Minimum supported API version is {MIN_VERSION}, \
              please upgrade your client to a newer version"
         )));
     }
@@ -115,14 +115,14 @@ fn enter(request: &mut Request) -> Result<(), Error> {
 }
 
 /// The version that a path begins with, or the newest, and the path without it.
-fn split(path: &str) -> (Version, &str) {
+fn split_version(path: &str) -> (Version, &str) {
     let parse = || {
         let (version, rest) = path.strip_prefix("/v")?.split_once('/')?;
         let (major, minor) = version.split_once('.')?;
         let version = Version { major: major.parse().ok()?, minor: minor.parse().ok()? };
         Some((version, &path[path.len() - rest.len() - 1..]))
     };
-    parse().unwrap_or((NEWEST, path))
+    parse().unwrap_or((MAX_VERSION, path))
 }
 
 #[cfg(test)]
@@ -130,25 +130,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_may_begin_with_a_version() {
-        assert_eq!(split("/v1.41/services/a"), (Version { major: 1, minor: 41 }, "/services/a"));
+    fn version_prefix_is_optional() {
+        assert_eq!(
+            split_version("/v1.41/services/a"),
+            (Version { major: 1, minor: 41 }, "/services/a")
+        );
         for path in ["/services", "/volumes/v1", "/v1/x", "/v1.x/y", "/"] {
-            assert_eq!(split(path), (NEWEST, path));
+            assert_eq!(split_version(path), (MAX_VERSION, path));
         }
     }
 
     #[test]
-    fn versions_out_of_range_are_refused_with_both_numbers() {
-        let refused = |path: &str| {
+    fn rejects_out_of_range_versions() {
+        let error_for = |path: &str| {
             let mut request = Request::builder().uri(path).body(Default::default()).unwrap();
-            enter(&mut request).unwrap_err().message
+            strip_version(&mut request).unwrap_err().message
         };
         assert!(
-            refused("/v1.52/info")
+            error_for("/v1.52/info")
                 .contains("1.52 is too new. Maximum supported API version is 1.51")
         );
         assert!(
-            refused("/v1.23/info")
+            error_for("/v1.23/info")
                 .contains("1.23 is too old. Minimum supported API version is 1.24")
         );
     }

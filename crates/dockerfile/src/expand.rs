@@ -19,9 +19,9 @@ const INSTRUCTION_BUDGET: usize = 4 << 20;
 /// Most variables within one another.
 const MAX_DEPTH: usize = 32;
 /// Most letters of a value that is compared with a pattern, part by part.
-const MAX_CUT: usize = 4096;
+const MAX_MATCH_LENGTH: usize = 4096;
 /// Most bytes of such a pattern.
-const MAX_PATTERN: usize = 256;
+const MAX_PATTERN_LENGTH: usize = 256;
 
 /// A text as the instruction means it. `escape` is the letter before one that is to be taken as it is.
 pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
@@ -56,18 +56,17 @@ impl Budget {
         lookup: Lookup<'_>,
     ) -> Result<String, String> {
         Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
-            .until(None)
+            .expand_until(None)
     }
 
     /// Expands a heredoc, in which quotes are ordinary characters.
-    pub(crate) fn expand_document(
+    pub(crate) fn expand_heredoc(
         &self,
         text: &str,
         escape: char,
         lookup: Lookup<'_>,
     ) -> Result<String, String> {
-        Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
-            .document()
+        Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }.heredoc()
     }
 
     fn charge(&self, bytes: usize) -> Result<(), String> {
@@ -89,18 +88,18 @@ struct Expander<'a> {
 
 impl Expander<'_> {
     /// Reads up to one of these letters, and takes that too. Without any, up to the end.
-    fn until(&mut self, stop: Option<&[char]>) -> Result<String, String> {
+    fn expand_until(&mut self, stop: Option<&[char]>) -> Result<String, String> {
         let mut text = String::new();
-        while let Some(letter) = self.rest.next() {
-            match letter {
-                _ if stop.is_some_and(|stop| stop.contains(&letter)) => return Ok(text),
-                '\'' => self.quoted(&mut text)?,
+        while let Some(ch) = self.rest.next() {
+            match ch {
+                _ if stop.is_some_and(|stop| stop.contains(&ch)) => return Ok(text),
+                '\'' => self.single_quoted(&mut text)?,
                 '"' => self.double_quoted(&mut text)?,
                 '$' => text.push_str(&self.variable()?),
-                _ if letter == self.escape => text.extend(self.rest.next()),
-                _ => text.push(letter),
+                _ if ch == self.escape => text.extend(self.rest.next()),
+                _ => text.push(ch),
             }
-            check_made(&text)?;
+            check_length(&text)?;
         }
         match stop {
             None => Ok(text),
@@ -108,45 +107,45 @@ impl Expander<'_> {
         }
     }
 
-    fn document(&mut self) -> Result<String, String> {
+    fn heredoc(&mut self) -> Result<String, String> {
         let mut text = String::new();
-        while let Some(letter) = self.rest.next() {
-            match letter {
+        while let Some(ch) = self.rest.next() {
+            match ch {
                 '$' => text.push_str(&self.variable()?),
-                _ if letter == self.escape => {
-                    let is_meant = |next: &char| ['$', self.escape].contains(next);
-                    text.push(self.rest.next_if(is_meant).unwrap_or(letter));
+                _ if ch == self.escape => {
+                    let is_escapable = |next: &char| ['$', self.escape].contains(next);
+                    text.push(self.rest.next_if(is_escapable).unwrap_or(ch));
                 }
-                _ => text.push(letter),
+                _ => text.push(ch),
             }
-            check_made(&text)?;
+            check_length(&text)?;
         }
         Ok(text)
     }
 
-    fn quoted(&mut self, text: &mut String) -> Result<(), String> {
-        for letter in self.rest.by_ref() {
-            match letter {
+    fn single_quoted(&mut self, text: &mut String) -> Result<(), String> {
+        for ch in self.rest.by_ref() {
+            match ch {
                 '\'' => return Ok(()),
-                _ => text.push(letter),
+                _ => text.push(ch),
             }
         }
         Err("unexpected end of statement while looking for matching single-quote".to_owned())
     }
 
     fn double_quoted(&mut self, text: &mut String) -> Result<(), String> {
-        while let Some(letter) = self.rest.next() {
-            match letter {
+        while let Some(ch) = self.rest.next() {
+            match ch {
                 '"' => return Ok(()),
                 '$' => text.push_str(&self.variable()?),
-                _ if letter == self.escape => {
+                _ if ch == self.escape => {
                     // Other letters keep what is before them.
-                    let is_meant = |next: &char| ['"', '$', self.escape].contains(next);
-                    text.push(self.rest.next_if(is_meant).unwrap_or(letter));
+                    let is_escapable = |next: &char| ['"', '$', self.escape].contains(next);
+                    text.push(self.rest.next_if(is_escapable).unwrap_or(ch));
                 }
-                _ => text.push(letter),
+                _ => text.push(ch),
             }
-            check_made(text)?;
+            check_length(text)?;
         }
         Err("unexpected end of statement while looking for matching double-quote".to_owned())
     }
@@ -154,12 +153,12 @@ impl Expander<'_> {
     /// What follows a dollar sign.
     fn variable(&mut self) -> Result<String, String> {
         if self.rest.next_if_eq(&'{').is_none() {
-            let name = self.name();
+            let name = self.parse_name();
             let value = (self.lookup)(&name).unwrap_or_default();
             self.budget.charge(value.len())?;
             return Ok(if name.is_empty() { "$".to_owned() } else { value });
         }
-        let name = self.name();
+        let name = self.parse_name();
         if name.is_empty() {
             return Err("syntax error: bad substitution".to_owned());
         }
@@ -171,80 +170,80 @@ impl Expander<'_> {
         // The value was copied even if the modifier discards it, and a modifier can make it longer.
         let length = value.as_ref().map_or(0, String::len);
         self.budget.charge(length)?;
-        let changed = self.changed(&name, value)?;
-        self.budget.charge(changed.len().saturating_sub(length))?;
+        let modified = self.apply_modifier(&name, value)?;
+        self.budget.charge(modified.len().saturating_sub(length))?;
         self.depth -= 1;
-        Ok(changed)
+        Ok(modified)
     }
 
-    fn name(&mut self) -> String {
-        let is_first = |letter: &char| letter.is_ascii_alphanumeric() || *letter == '_';
-        let Some(first) = self.rest.next_if(is_first) else { return String::new() };
+    fn parse_name(&mut self) -> String {
+        let is_name_char = |ch: &char| ch.is_ascii_alphanumeric() || *ch == '_';
+        let Some(first) = self.rest.next_if(is_name_char) else { return String::new() };
         let mut name = first.to_string();
-        let is_next = |letter: &char| match first.is_ascii_digit() {
-            true => letter.is_ascii_digit(),
-            false => is_first(letter),
+        let continues_name = |ch: &char| match first.is_ascii_digit() {
+            true => ch.is_ascii_digit(),
+            false => is_name_char(ch),
         };
-        while let Some(letter) = self.rest.next_if(is_next) {
-            name.push(letter);
+        while let Some(ch) = self.rest.next_if(continues_name) {
+            name.push(ch);
         }
         name
     }
 
     /// The value after what the rest of `${…}` does to it.
-    fn changed(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
-        let unsupported = |letter| format!("unsupported modifier ({letter}) in substitution");
+    fn apply_modifier(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
+        let unsupported = |modifier| format!("unsupported modifier ({modifier}) in substitution");
         let first = self.rest.next().ok_or("syntax error: missing '}'")?;
         match first {
             '}' => Ok(value.unwrap_or_default()),
             ':' => {
-                let letter = self.rest.next().ok_or("syntax error: missing '}'")?;
+                let operator = self.rest.next().ok_or("syntax error: missing '}'")?;
                 let value = value.filter(|value| !value.is_empty());
-                self.replaced(letter, name, value)
-                    .unwrap_or_else(|| Err(unsupported(format!(":{letter}"))))
+                self.apply_conditional(operator, name, value)
+                    .unwrap_or_else(|| Err(unsupported(format!(":{operator}"))))
             }
             '#' | '%' => {
                 let is_longest = self.rest.next_if_eq(&first).is_some();
-                let pattern = self.until(Some(&['}']))?;
-                cut(&value.unwrap_or_default(), &pattern, first == '#', is_longest)
+                let pattern = self.expand_until(Some(&['}']))?;
+                trim_match(&value.unwrap_or_default(), &pattern, first == '#', is_longest)
             }
             '/' => {
-                let is_each = self.rest.next_if_eq(&'/').is_some();
-                let pattern = self.until(Some(&['/']))?;
-                let new = self.until(Some(&['}']))?;
-                replace(&value.unwrap_or_default(), &pattern, &new, is_each)
+                let replace_all = self.rest.next_if_eq(&'/').is_some();
+                let pattern = self.expand_until(Some(&['/']))?;
+                let replacement = self.expand_until(Some(&['}']))?;
+                replace(&value.unwrap_or_default(), &pattern, &replacement, replace_all)
             }
             _ => self
-                .replaced(first, name, value)
+                .apply_conditional(first, name, value)
                 .unwrap_or_else(|| Err(unsupported(first.to_string()))),
         }
     }
 
     /// What `-`, `+` and `?` make of a value. `None` for another letter.
-    fn replaced(
+    fn apply_conditional(
         &mut self,
-        letter: char,
+        operator: char,
         name: &str,
         value: Option<String>,
     ) -> Option<Result<String, String>> {
-        if !['-', '+', '?'].contains(&letter) {
+        if !['-', '+', '?'].contains(&operator) {
             return None;
         }
-        let word = match self.until(Some(&['}'])) {
-            Ok(word) => word,
+        let operand = match self.expand_until(Some(&['}'])) {
+            Ok(operand) => operand,
             error => return Some(error),
         };
-        Some(match (letter, value) {
-            ('-', value) => Ok(value.unwrap_or(word)),
-            ('+', value) => Ok(value.map(|_| word).unwrap_or_default()),
+        Some(match (operator, value) {
+            ('-', value) => Ok(value.unwrap_or(operand)),
+            ('+', value) => Ok(value.map(|_| operand).unwrap_or_default()),
             (_, Some(value)) => Ok(value),
-            (_, None) if word.is_empty() => Err(format!("{name}: not allowed to be unset")),
-            (_, None) => Err(format!("{name}: {word}")),
+            (_, None) if operand.is_empty() => Err(format!("{name}: not allowed to be unset")),
+            (_, None) => Err(format!("{name}: {operand}")),
         })
     }
 }
 
-fn check_made(text: &str) -> Result<(), String> {
+fn check_length(text: &str) -> Result<(), String> {
     match text.len() {
         0..=MAX_LENGTH => Ok(()),
         _ => Err(format!("with its variables, it is longer than {MAX_LENGTH} bytes")),
@@ -252,59 +251,70 @@ fn check_made(text: &str) -> Result<(), String> {
 }
 
 /// Reads the pattern for a part of a value. Both must be short, because every letter is compared with all of it.
-fn part_of(value: &str, pattern: &str) -> Result<Glob, String> {
-    if value.len() > MAX_CUT {
-        return Err(format!("a value of more than {MAX_CUT} bytes cannot be cut"));
+fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, String> {
+    if value.len() > MAX_MATCH_LENGTH {
+        return Err(format!("a value of more than {MAX_MATCH_LENGTH} bytes cannot be cut"));
     }
-    if pattern.len() > MAX_PATTERN {
-        return Err(format!("the pattern for a value has more than {MAX_PATTERN} bytes"));
+    if pattern.len() > MAX_PATTERN_LENGTH {
+        return Err(format!("the pattern for a value has more than {MAX_PATTERN_LENGTH} bytes"));
     }
-    Glob::of_texts(pattern)
+    Glob::parse_text_pattern(pattern)
 }
 
-fn cut(value: &str, pattern: &str, is_begin: bool, is_longest: bool) -> Result<String, String> {
-    let pattern = part_of(value, pattern)?;
-    let fitting = match is_begin {
-        true => pattern.ends(value.chars()),
-        false => pattern.backwards().ends(value.chars().rev()),
+fn trim_match(
+    value: &str,
+    pattern: &str,
+    is_prefix: bool,
+    is_longest: bool,
+) -> Result<String, String> {
+    let pattern = compile_pattern(value, pattern)?;
+    let match_lengths = match is_prefix {
+        true => pattern.prefix_matches(value.chars()),
+        false => pattern.reversed().prefix_matches(value.chars().rev()),
     };
-    let chosen = if is_longest { fitting.last() } else { fitting.first() };
-    let length = chosen.copied().unwrap_or(0);
-    Ok(if is_begin { &value[length..] } else { &value[..value.len() - length] }.to_owned())
+    let selected = if is_longest { match_lengths.last() } else { match_lengths.first() };
+    let length = selected.copied().unwrap_or(0);
+    Ok(if is_prefix { &value[length..] } else { &value[..value.len() - length] }.to_owned())
 }
 
-fn replace(value: &str, pattern: &str, new: &str, is_each: bool) -> Result<String, String> {
-    let pattern = part_of(value, pattern)?;
+fn replace(
+    value: &str,
+    pattern: &str,
+    replacement: &str,
+    replace_all: bool,
+) -> Result<String, String> {
+    let pattern = compile_pattern(value, pattern)?;
     // Where parts begin that fit. Looking for the end of one at each letter would take as long as the value is, each time.
-    let begins = pattern.backwards().anywhere().ends(value.chars().rev());
-    let (mut made, mut done) = (String::new(), 0);
-    for begin in begins.iter().rev().map(|length| value.len() - length) {
-        let longest = || pattern.ends(value[begin..].chars()).last().copied().unwrap_or(0);
-        let length = if begin < done { 0 } else { longest() };
+    let start_offsets = pattern.reversed().unanchored().prefix_matches(value.chars().rev());
+    let (mut output, mut copied_to) = (String::new(), 0);
+    for start in start_offsets.iter().rev().map(|length| value.len() - length) {
+        let longest =
+            || pattern.prefix_matches(value[start..].chars()).last().copied().unwrap_or(0);
+        let length = if start < copied_to { 0 } else { longest() };
         if length > 0 {
-            made.push_str(&value[done..begin]);
-            made.push_str(new);
-            check_made(&made)?;
-            done = begin + length;
-            if !is_each {
+            output.push_str(&value[copied_to..start]);
+            output.push_str(replacement);
+            check_length(&output)?;
+            copied_to = start + length;
+            if !replace_all {
                 break;
             }
         }
     }
-    Ok(made + &value[done..])
+    Ok(output + &value[copied_to..])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn look(name: &str) -> Option<String> {
-        let known = [("x", "1"), ("empty", ""), ("path", "/usr/lib/lib.so.1"), ("_a1", "z")];
-        known.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
+    fn lookup_var(name: &str) -> Option<String> {
+        let variables = [("x", "1"), ("empty", ""), ("path", "/usr/lib/lib.so.1"), ("_a1", "z")];
+        variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
     }
 
     #[test]
-    fn variables_are_filled_in_as_docker_does() {
+    fn expansion_matches_docker() {
         for (text, expected) in [
             ("$x", "1"),
             ("a${x}b$x", "a1b1"),
@@ -321,25 +331,25 @@ mod tests {
             ("${path%.*} ${path%%.*}", "/usr/lib/lib.so /usr/lib/lib"),
             ("${path/lib/x} ${path//lib/x}", "/usr/x/lib.so.1 /usr/x/x.so.1"),
         ] {
-            assert_eq!(expand(text, '\\', &look).as_deref(), Ok(expected), "{text}");
+            assert_eq!(expand(text, '\\', &lookup_var).as_deref(), Ok(expected), "{text}");
         }
-        assert_eq!(expand(r"`$x c:\a", '`', &look).as_deref(), Ok(r"$x c:\a"));
+        assert_eq!(expand(r"`$x c:\a", '`', &lookup_var).as_deref(), Ok(r"$x c:\a"));
     }
 
     #[test]
-    fn cutting_a_long_value_takes_no_time() {
-        let long = |_: &str| Some("a".repeat(MAX_CUT));
-        let pattern = "*a".repeat(MAX_PATTERN / 2 - 1);
-        let begun = std::time::Instant::now();
+    fn pattern_substitution_on_long_value_is_fast() {
+        let long = |_: &str| Some("a".repeat(MAX_MATCH_LENGTH));
+        let pattern = "*a".repeat(MAX_PATTERN_LENGTH / 2 - 1);
+        let start = std::time::Instant::now();
         for text in ["${v#P*b}", "${v##P*b}", "${v%b*P}", "${v/P*b/x}", "${v//P*b/x}"] {
-            let text = text.replace('P', &pattern[..MAX_PATTERN - 2]);
-            assert_eq!(expand(&text, '\\', &long).unwrap().len(), MAX_CUT);
+            let text = text.replace('P', &pattern[..MAX_PATTERN_LENGTH - 2]);
+            assert_eq!(expand(&text, '\\', &long).unwrap().len(), MAX_MATCH_LENGTH);
         }
-        assert!(begun.elapsed().as_secs() < 5, "{:?}", begun.elapsed());
+        assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     }
 
     #[test]
-    fn what_makes_no_sense_is_told() {
+    fn rejects_invalid_or_oversized_substitutions() {
         for (text, reason) in [
             ("${x", "missing '}'"),
             ("${}", "bad substitution"),
@@ -348,34 +358,36 @@ mod tests {
             ("'a", "single-quote"),
             ("\"a", "double-quote"),
         ] {
-            let error = expand(text, '\\', &look).unwrap_err();
+            let error = expand(text, '\\', &lookup_var).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");
         }
-        assert!(expand(&"${x:-".repeat(100_000), '\\', &look).is_err());
-        assert!(expand(&"${a:+".repeat(100_000), '\\', &look).is_err());
-        let document = "\"$x\" 'a' \\$x \\n\n";
+        assert!(expand(&"${x:-".repeat(100_000), '\\', &lookup_var).is_err());
+        assert!(expand(&"${a:+".repeat(100_000), '\\', &lookup_var).is_err());
+        let heredoc = "\"$x\" 'a' \\$x \\n\n";
         assert_eq!(
-            Budget::default().expand_document(document, '\\', &look).as_deref(),
+            Budget::default().expand_heredoc(heredoc, '\\', &lookup_var).as_deref(),
             Ok("\"1\" 'a' $x \\n\n")
         );
-        let cut = format!("${{path//{}/x}}", "*a".repeat(200));
-        assert!(expand(&cut, '\\', &look).unwrap_err().contains("more than 256 bytes"));
-        let new = format!("${{path//?/{}}}", "x".repeat(300 << 10));
-        assert!(expand(&new, '\\', &look).unwrap_err().contains("longer than"));
+        let long_pattern = format!("${{path//{}/x}}", "*a".repeat(200));
+        assert!(
+            expand(&long_pattern, '\\', &lookup_var).unwrap_err().contains("more than 256 bytes")
+        );
+        let long_replacement = format!("${{path//?/{}}}", "x".repeat(300 << 10));
+        assert!(expand(&long_replacement, '\\', &lookup_var).unwrap_err().contains("longer than"));
         let long = |_: &str| Some("x".repeat(600 << 10));
         assert!(expand("$a$a", '\\', &long).unwrap_err().contains("longer than"));
     }
 
     #[test]
-    fn the_words_of_an_instruction_share_one_budget() {
+    fn instruction_arguments_share_one_budget() {
         let lookup = |_: &str| Some("x".repeat(500_000));
         for line in ["ENV", "LABEL", "VOLUME", "EXPOSE", "COPY"] {
-            for word in [" a=$big", " a=${big:+x}"] {
-                let file = format!("FROM a\n{line}{}", word.repeat(20));
+            for arg in [" a=$big", " a=${big:+x}"] {
+                let file = format!("FROM a\n{line}{}", arg.repeat(20));
                 let file = crate::Dockerfile::parse(&file).unwrap();
                 let instruction = file.stages[0].steps[0].instruction.clone();
                 let error = instruction.expand('\\', &lookup).map(drop).unwrap_err();
-                assert!(error.contains("variables exceed"), "{line}{word}: {error}");
+                assert!(error.contains("variables exceed"), "{line}{arg}: {error}");
             }
         }
         let file = crate::Dockerfile::parse("FROM $big").unwrap();

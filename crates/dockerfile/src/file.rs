@@ -3,14 +3,14 @@
 use crate::ParseError;
 use crate::instruction::{Argument, Instruction};
 use crate::lines::{self, Line};
-use crate::read;
+use crate::parse;
 
 /// Most instructions of a file. Generated ones have some hundreds.
 const MAX_STEPS: usize = 5000;
 /// Most stages. Each one keeps a configuration until the build ends.
 const MAX_STAGES: usize = 1000;
 /// Lines around an error that people are shown.
-const AROUND: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
 /// The stages of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,30 +49,31 @@ pub struct Step {
 impl Dockerfile {
     /// Reads a file.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        let lines::Lines { escape, lines } = lines::read(text)?;
+        let lines::Lines { escape, lines } = lines::parse(text)?;
         if let Some(line) = lines.get(MAX_STEPS) {
-            let why = format!("more than {MAX_STEPS} instructions");
-            return Err(ParseError::new(line.numbers.0, why));
+            let message = format!("more than {MAX_STEPS} instructions");
+            return Err(ParseError::new(line.numbers.0, message));
         }
         let mut file = Self { escape, arguments: Vec::new(), stages: Vec::new() };
         for line in &lines {
             let number = line.numbers.0;
-            if read::name_and_rest(&line.text).0 == "FROM" {
+            if parse::split_keyword(&line.text).0 == "FROM" {
                 if file.stages.len() == MAX_STAGES {
                     return Err(ParseError::new(number, format!("more than {MAX_STAGES} stages")));
                 }
-                let stage = stage(line, escape).map_err(|why| ParseError::new(number, why))?;
+                let stage = parse_stage(line, escape)
+                    .map_err(|message| ParseError::new(number, message))?;
                 file.stages.push(stage);
                 continue;
             }
-            let step = step(line, escape)?;
+            let step = parse_step(line, escape)?;
             match (file.stages.last_mut(), step.instruction) {
                 (Some(stage), instruction) => stage.steps.push(Step { instruction, ..step }),
                 (None, Instruction::Arg(arguments)) => file.arguments.extend(arguments),
                 (None, _) => {
-                    let why =
+                    let message =
                         "no build stage in current context: the first instruction must be FROM";
-                    return Err(ParseError::new(number, why));
+                    return Err(ParseError::new(number, message));
                 }
             }
         }
@@ -84,60 +85,62 @@ impl Dockerfile {
 }
 
 /// Reads an instruction that a base image has for those that are built on it. `line` is where that is named.
-pub fn trigger(text: &str, line: usize) -> Result<Step, ParseError> {
-    let read = lines::read(text).map_err(|error| ParseError::new(line, error.message))?;
-    match read.lines.as_slice() {
-        [only] => step(&Line { numbers: (line, line), ..only.clone() }, read.escape),
+pub fn parse_trigger(text: &str, line: usize) -> Result<Step, ParseError> {
+    let parsed = lines::parse(text).map_err(|error| ParseError::new(line, error.message))?;
+    match parsed.lines.as_slice() {
+        [single] => parse_step(&Line { numbers: (line, line), ..single.clone() }, parsed.escape),
         _ => Err(ParseError::new(line, format!("invalid ONBUILD trigger: {text}"))),
     }
 }
 
 /// The lines around a step, as people are shown where an error is.
 pub fn excerpt(text: &str, name: &str, (first, last): (usize, usize)) -> String {
-    let mut shown = format!("{name}:{first}\n--------------------\n");
-    let begin = first.saturating_sub(AROUND).max(1);
-    let end = last.min(first.saturating_add(AROUND * 4)) + AROUND;
-    for (at, line) in text.lines().enumerate().take(end).skip(begin - 1) {
-        let number = at + 1;
-        let mark = if (first..=last).contains(&number) { ">>>" } else { "   " };
-        shown.push_str(format!("{number:4} | {mark} {line}").trim_end());
-        shown.push('\n');
+    let mut output = format!("{name}:{first}\n--------------------\n");
+    let start = first.saturating_sub(CONTEXT_LINES).max(1);
+    let end = last.min(first.saturating_add(CONTEXT_LINES * 4)) + CONTEXT_LINES;
+    for (index, line) in text.lines().enumerate().take(end).skip(start - 1) {
+        let number = index + 1;
+        let marker = if (first..=last).contains(&number) { ">>>" } else { "   " };
+        output.push_str(format!("{number:4} | {marker} {line}").trim_end());
+        output.push('\n');
     }
-    shown + "--------------------\n"
+    output + "--------------------\n"
 }
 
-fn step(line: &Line, escape: char) -> Result<Step, ParseError> {
-    let instruction =
-        read::instruction(line, escape).map_err(|why| ParseError::new(line.numbers.0, why))?;
+fn parse_step(line: &Line, escape: char) -> Result<Step, ParseError> {
+    let instruction = parse::instruction(line, escape)
+        .map_err(|message| ParseError::new(line.numbers.0, message))?;
     Ok(Step { lines: line.numbers, text: line.text.clone(), instruction })
 }
 
 /// `FROM [--platform=P] BASE [AS NAME]`
-fn stage(line: &Line, escape: char) -> Result<Stage, String> {
-    let (mut flags, rest) = read::flags(read::name_and_rest(&line.text).1, escape)?;
+fn parse_stage(line: &Line, escape: char) -> Result<Stage, String> {
+    let (mut flags, rest) = parse::flags(parse::split_keyword(&line.text).1, escape)?;
     let platform = flags.take("platform");
     if !flags.0.is_empty() {
-        return Err(flags.unknown("FROM"));
+        return Err(flags.unknown_flag_error("FROM"));
     }
-    let words: Vec<&str> = rest.split_whitespace().collect();
-    let (base, name) = match words.as_slice() {
+    let args: Vec<&str> = rest.split_whitespace().collect();
+    let (base, name) = match args.as_slice() {
         [base] => (*base, None),
-        [base, word, name] if word.eq_ignore_ascii_case("as") => (*base, Some(stage_name(name)?)),
+        [base, keyword, name] if keyword.eq_ignore_ascii_case("as") => {
+            (*base, Some(parse_stage_name(name)?))
+        }
         _ => return Err("FROM requires either one or three arguments".to_owned()),
     };
     let (text, base) = (line.text.clone(), base.to_owned());
     Ok(Stage { line: line.numbers.0, text, name, base, platform, steps: Vec::new() })
 }
 
-fn stage_name(name: &str) -> Result<String, String> {
+fn parse_stage_name(name: &str) -> Result<String, String> {
     let name = name.to_ascii_lowercase();
-    let is_name = name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
+    let is_valid = name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name.chars().all(|ch| ch.is_ascii_alphanumeric() || "-_.".contains(ch));
     match name.as_str() {
         "scratch" | "context" => {
             Err(format!("invalid name for build stage: \"{name}\" is reserved"))
         }
-        _ if !is_name => Err(format!(
+        _ if !is_valid => Err(format!(
             "invalid name for build stage: \"{name}\", name can't start with a number or contain \
              symbols"
         )),
@@ -150,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_arguments_and_stages() {
+    fn parses_global_args_and_stages() {
         let text = "ARG V=1\nFROM --platform=linux/amd64 a:$V AS Build\nRUN x\n\
                     from scratch\nCOPY --from=build /x /\n";
         let file = Dockerfile::parse(text).unwrap();
@@ -161,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_line() {
-        for (text, line, why) in [
+    fn parse_errors_include_line_number() {
+        for (text, line, expected) in [
             ("", 1, "no instructions"),
             ("\nRUN a", 2, "must be FROM"),
             ("FROM a\n\nRUNN", 3, "unknown instruction: RUNN"),
@@ -174,23 +177,23 @@ mod tests {
         ] {
             let error = Dockerfile::parse(text).unwrap_err();
             assert_eq!(error.line, line, "{text}");
-            assert!(error.message.contains(why), "{error}");
+            assert!(error.message.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn the_lines_around_an_error_are_shown() {
-        let shown = excerpt("FROM a\nRUN b \\\n  c\nRUN d", "Dockerfile", (2, 3));
-        assert!(shown.starts_with("Dockerfile:2\n"), "{shown}");
+    fn excerpt_marks_failing_lines() {
+        let output = excerpt("FROM a\nRUN b \\\n  c\nRUN d", "Dockerfile", (2, 3));
+        assert!(output.starts_with("Dockerfile:2\n"), "{output}");
         assert!(
-            shown.contains("   1 |     FROM a\n   2 | >>> RUN b \\\n   3 | >>>   c\n"),
-            "{shown}"
+            output.contains("   1 |     FROM a\n   2 | >>> RUN b \\\n   3 | >>>   c\n"),
+            "{output}"
         );
     }
 
     #[test]
-    fn a_trigger_is_one_instruction() {
-        assert_eq!(trigger("RUN x", 7).unwrap().lines, (7, 7));
-        assert_eq!(trigger("RUN x\nRUN y", 7).unwrap_err().line, 7);
+    fn trigger_must_be_single_instruction() {
+        assert_eq!(parse_trigger("RUN x", 7).unwrap().lines, (7, 7));
+        assert_eq!(parse_trigger("RUN x\nRUN y", 7).unwrap_err().line, 7);
     }
 }

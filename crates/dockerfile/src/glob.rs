@@ -11,17 +11,17 @@ pub struct Glob(Vec<Token>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Token {
-    Letter(char),
+    Literal(char),
     /// `?`
-    One,
+    AnyChar,
     /// Letters of one name.
-    Name,
+    Component,
     /// Any letters.
-    All,
+    AnySequence,
     /// Begins folders that may be missing: the next token may be left out.
-    Perhaps,
+    Optional,
     /// Any letters up to a slash, and that.
-    Folders,
+    Directories,
     Class {
         is_negated: bool,
         ranges: Vec<(char, char)>,
@@ -30,40 +30,41 @@ enum Token {
 
 impl Glob {
     /// Reads a pattern for paths, in which `*` stays within one name.
-    pub fn of_paths(text: &str) -> Result<Self, String> {
+    pub fn parse_path_pattern(text: &str) -> Result<Self, String> {
         Self::parse(text, true)
     }
 
     /// Reads a pattern for texts, in which `*` stands for anything.
-    pub fn of_texts(text: &str) -> Result<Self, String> {
+    pub fn parse_text_pattern(text: &str) -> Result<Self, String> {
         Self::parse(text, false)
     }
 
     /// Whether a text has letters that mean something in a pattern.
-    pub fn is_one(text: &str) -> bool {
+    pub fn has_wildcards(text: &str) -> bool {
         text.contains(['*', '?', '['])
     }
 
-    fn parse(text: &str, has_names: bool) -> Result<Self, String> {
+    fn parse(text: &str, is_path: bool) -> Result<Self, String> {
         let (mut tokens, mut rest) = (Vec::new(), text.chars());
-        while let Some(letter) = rest.next() {
-            let token = match letter {
-                '*' if !has_names => Token::All,
+        while let Some(ch) = rest.next() {
+            let token = match ch {
+                '*' if !is_path => Token::AnySequence,
                 '*' if rest.as_str().starts_with('*') => {
                     rest = rest.as_str().trim_start_matches('*').chars();
                     if rest.as_str().starts_with('/') {
                         rest.next();
-                        tokens.push(Token::Perhaps);
-                        Token::Folders
+                        tokens.push(Token::Optional);
+                        Token::Directories
                     } else {
-                        Token::All
+                        Token::AnySequence
                     }
                 }
-                '*' => Token::Name,
-                '?' => Token::One,
-                '[' => class(&mut rest).ok_or_else(|| format!("syntax error in pattern {text}"))?,
-                '\\' => Token::Letter(rest.next().unwrap_or('\\')),
-                letter => Token::Letter(letter),
+                '*' => Token::Component,
+                '?' => Token::AnyChar,
+                '[' => parse_class(&mut rest)
+                    .ok_or_else(|| format!("syntax error in pattern {text}"))?,
+                '\\' => Token::Literal(rest.next().unwrap_or('\\')),
+                ch => Token::Literal(ch),
             };
             tokens.push(token);
         }
@@ -72,57 +73,57 @@ impl Glob {
 
     /// Whether it stands for all of `text`.
     pub fn matches(&self, text: &str) -> bool {
-        self.ends(text.chars()).last() == Some(&text.len())
+        self.prefix_matches(text.chars()).last() == Some(&text.len())
     }
 
     /// The lengths of all beginnings of a text that it stands for, shortest first.
-    pub fn ends(&self, letters: impl Iterator<Item = char>) -> Vec<usize> {
-        let mut at = vec![false; self.0.len() + 1];
-        self.reach(&mut at, 0);
-        let (mut ends, mut length) = (Vec::new(), 0);
-        ends.extend(at[self.0.len()].then_some(0));
-        let mut next = at.clone();
-        for letter in letters {
+    pub fn prefix_matches(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
+        let mut active = vec![false; self.0.len() + 1];
+        self.activate(&mut active, 0);
+        let (mut lengths, mut length) = (Vec::new(), 0);
+        lengths.extend(active[self.0.len()].then_some(0));
+        let mut next = active.clone();
+        for ch in chars {
             next.fill(false);
-            for (place, token) in self.0.iter().enumerate().filter(|(place, _)| at[*place]) {
-                if token.stays(letter) {
-                    self.reach(&mut next, place);
+            for (state, token) in self.0.iter().enumerate().filter(|(state, _)| active[*state]) {
+                if token.can_repeat(ch) {
+                    self.activate(&mut next, state);
                 }
-                if token.takes(letter) {
-                    self.reach(&mut next, place + 1);
+                if token.accepts(ch) {
+                    self.activate(&mut next, state + 1);
                 }
             }
-            std::mem::swap(&mut at, &mut next);
-            length += letter.len_utf8();
-            if at[self.0.len()] {
-                ends.push(length);
-            } else if !at.contains(&true) {
+            std::mem::swap(&mut active, &mut next);
+            length += ch.len_utf8();
+            if active[self.0.len()] {
+                lengths.push(length);
+            } else if !active.contains(&true) {
                 break;
             }
         }
-        ends
+        lengths
     }
 
     /// The pattern for the same texts read backwards, if it is one for texts.
-    pub fn backwards(&self) -> Self {
+    pub fn reversed(&self) -> Self {
         Self(self.0.iter().rev().cloned().collect())
     }
 
     /// The same pattern behind any letters.
-    pub fn anywhere(&self) -> Self {
-        Self(std::iter::once(Token::All).chain(self.0.iter().cloned()).collect())
+    pub fn unanchored(&self) -> Self {
+        Self(std::iter::once(Token::AnySequence).chain(self.0.iter().cloned()).collect())
     }
 
     /// Notes a place in the pattern, and those that follow it without a letter.
-    fn reach(&self, at: &mut [bool], place: usize) {
-        let mut waiting = vec![place];
-        while let Some(place) = waiting.pop() {
-            if std::mem::replace(&mut at[place], true) {
+    fn activate(&self, active: &mut [bool], state: usize) {
+        let mut stack = vec![state];
+        while let Some(state) = stack.pop() {
+            if std::mem::replace(&mut active[state], true) {
                 continue;
             }
-            match self.0.get(place) {
-                Some(Token::Name | Token::All) => waiting.push(place + 1),
-                Some(Token::Perhaps) => waiting.extend([place + 1, place + 2]),
+            match self.0.get(state) {
+                Some(Token::Component | Token::AnySequence) => stack.push(state + 1),
+                Some(Token::Optional) => stack.extend([state + 1, state + 2]),
                 _ => {}
             }
         }
@@ -131,31 +132,31 @@ impl Glob {
 
 impl Token {
     /// Whether it may stand for this letter and more.
-    fn stays(&self, letter: char) -> bool {
+    fn can_repeat(&self, ch: char) -> bool {
         match self {
-            Self::Name => letter != '/',
-            Self::All | Self::Folders => true,
+            Self::Component => ch != '/',
+            Self::AnySequence | Self::Directories => true,
             _ => false,
         }
     }
 
     /// Whether it may end with this letter.
-    fn takes(&self, letter: char) -> bool {
+    fn accepts(&self, ch: char) -> bool {
         match self {
-            Self::Letter(own) => *own == letter,
-            Self::One => letter != '/',
-            Self::Folders => letter == '/',
+            Self::Literal(literal) => *literal == ch,
+            Self::AnyChar => ch != '/',
+            Self::Directories => ch == '/',
             Self::Class { is_negated, ranges } => {
-                let is_in = ranges.iter().any(|(first, last)| (*first..=*last).contains(&letter));
-                letter != '/' && is_in != *is_negated
+                let in_range = ranges.iter().any(|(first, last)| (*first..=*last).contains(&ch));
+                ch != '/' && in_range != *is_negated
             }
-            Self::Name | Self::All | Self::Perhaps => false,
+            Self::Component | Self::AnySequence | Self::Optional => false,
         }
     }
 }
 
 /// The rest of `[a-z]` after the bracket.
-fn class(rest: &mut Chars<'_>) -> Option<Token> {
+fn parse_class(rest: &mut Chars<'_>) -> Option<Token> {
     let is_negated = rest.as_str().starts_with(['^', '!']);
     if is_negated {
         rest.next();
@@ -165,7 +166,7 @@ fn class(rest: &mut Chars<'_>) -> Option<Token> {
         let first = match rest.next()? {
             ']' if !ranges.is_empty() => return Some(Token::Class { is_negated, ranges }),
             '\\' => rest.next()?,
-            letter => letter,
+            ch => ch,
         };
         let mut last = first;
         if rest.as_str().starts_with('-') && !rest.as_str().starts_with("-]") {
@@ -181,8 +182,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_stand_for_paths() {
-        for (pattern, yes, no) in [
+    fn globs_match_expected_paths() {
+        for (pattern, matching, non_matching) in [
             ("*.go", "main.go", "a/main.go"),
             ("a/*/c", "a/b/c", "a/b/b/c"),
             ("**/*.go", "a/b/main.go", "a/b/main.c"),
@@ -195,18 +196,21 @@ mod tests {
             ("[^a-c]x", "dx", "bx"),
             ("\\*", "*", "x"),
         ] {
-            let glob = Glob::of_paths(pattern).unwrap();
-            assert!(glob.matches(yes), "{pattern} {yes}");
-            assert!(!glob.matches(no), "{pattern} {no}");
+            let glob = Glob::parse_path_pattern(pattern).unwrap();
+            assert!(glob.matches(matching), "{pattern} {matching}");
+            assert!(!glob.matches(non_matching), "{pattern} {non_matching}");
         }
-        assert!(Glob::of_paths("[a").is_err());
-        assert!(Glob::of_texts("/usr/*").unwrap().matches("/usr/a/b"));
-        assert_eq!(Glob::of_texts("a*b").unwrap().ends("a\u{e4}bxbc".chars()), [4, 6]);
+        assert!(Glob::parse_path_pattern("[a").is_err());
+        assert!(Glob::parse_text_pattern("/usr/*").unwrap().matches("/usr/a/b"));
+        assert_eq!(
+            Glob::parse_text_pattern("a*b").unwrap().prefix_matches("a\u{e4}bxbc".chars()),
+            [4, 6]
+        );
     }
 
     #[test]
-    fn no_pattern_takes_long() {
-        let glob = Glob::of_paths(&"*a".repeat(500)).unwrap();
+    fn pathological_pattern_does_not_backtrack() {
+        let glob = Glob::parse_path_pattern(&"*a".repeat(500)).unwrap();
         assert!(!glob.matches(&"a".repeat(499)));
     }
 }

@@ -20,11 +20,11 @@ impl Ignore {
     /// Reads a file. Lines that begin with `#` say nothing.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Self::of(text.lines().filter(|line| !line.starts_with('#')))
+        Self::from_patterns(text.lines().filter(|line| !line.starts_with('#')))
     }
 
     /// What single patterns leave out.
-    pub fn of<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+    pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let mut rules = Vec::new();
         for line in patterns {
             let line = line.trim();
@@ -37,7 +37,7 @@ impl Ignore {
             if rules.len() == MAX_PATTERNS {
                 return Err(format!("more than {MAX_PATTERNS} patterns"));
             }
-            rules.push(Rule { pattern: Glob::of_paths(&path)?, is_exception });
+            rules.push(Rule { pattern: Glob::parse_path_pattern(&path)?, is_exception });
         }
         Ok(Self(rules))
     }
@@ -51,23 +51,25 @@ impl Ignore {
     pub fn ignores(&self, path: &str) -> bool {
         let path = clean(path);
         // A pattern for a folder fits all that is in it.
-        let is_whole = |end: &usize| path[*end..].is_empty() || path[*end..].starts_with('/');
-        let fits = |rule: &&Rule| rule.pattern.ends(path.chars()).iter().any(is_whole);
-        self.0.iter().rev().find(fits).is_some_and(|rule| !rule.is_exception)
+        let is_component_end =
+            |end: &usize| path[*end..].is_empty() || path[*end..].starts_with('/');
+        let is_match =
+            |rule: &&Rule| rule.pattern.prefix_matches(path.chars()).iter().any(is_component_end);
+        self.0.iter().rev().find(is_match).is_some_and(|rule| !rule.is_exception)
     }
 }
 
 /// A path without what means nothing in it.
 fn clean(path: &str) -> String {
-    let mut names: Vec<&str> = Vec::new();
-    for name in path.split('/') {
-        match name {
+    let mut components: Vec<&str> = Vec::new();
+    for component in path.split('/') {
+        match component {
             "" | "." => {}
-            ".." => drop(names.pop()),
-            name => names.push(name),
+            ".." => drop(components.pop()),
+            component => components.push(component),
         }
     }
-    names.join("/")
+    components.join("/")
 }
 
 #[cfg(test)]
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_pattern_that_fits_decides() {
+    fn last_matching_pattern_wins() {
         let text =
             "# all notes\n*.md\n!README.md\n/target/\n  node_modules  \n**/*.log\n! keep/a.log\n";
         let ignore = Ignore::parse(text).unwrap();
@@ -88,16 +90,16 @@ mod tests {
     }
 
     #[test]
-    fn a_path_through_many_folders_takes_no_time() {
+    fn matching_deep_path_is_fast() {
         let ignore = Ignore::parse("**/*.log\n").unwrap();
-        let begun = std::time::Instant::now();
+        let start = std::time::Instant::now();
         assert!(!ignore.ignores(&"a/".repeat(100_000)));
         assert!(ignore.ignores(&format!("a.log/{}", "a/".repeat(100_000))));
-        assert!(begun.elapsed().as_secs() < 5, "{:?}", begun.elapsed());
+        assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     }
 
     #[test]
-    fn all_but_some_can_be_left_out() {
+    fn exceptions_reinclude_excluded_paths() {
         let ignore = Ignore::parse("*\n!src\n!Cargo.toml\nsrc/secret").unwrap();
         assert!(ignore.ignores("README") && ignore.ignores("src/secret/key"));
         assert!(!ignore.ignores("src/main.rs") && !ignore.ignores("Cargo.toml"));

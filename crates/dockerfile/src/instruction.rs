@@ -8,10 +8,10 @@ use crate::lines::Heredoc;
 /// One instruction. `FROM` is a [`crate::Stage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Instruction {
-    Add(Copy),
+    Add(CopySpec),
     Arg(Vec<Argument>),
     Cmd(Command),
-    Copy(Copy),
+    Copy(CopySpec),
     Entrypoint(Command),
     Env(Vec<(String, String)>),
     Expose(Vec<String>),
@@ -45,7 +45,7 @@ pub enum Command {
 
 /// `COPY` and `ADD`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Copy {
+pub struct CopySpec {
     pub sources: Vec<Source>,
     pub target: String,
     /// The stage or image that has the sources. Without one, they are in the folder that is built.
@@ -63,7 +63,7 @@ pub struct Copy {
     /// Whether archives are unpacked. Each instruction has a default of its own.
     pub unpack: Option<bool>,
     /// Whether the files of a git repository come with their history.
-    pub keeps_history: bool,
+    pub keep_git_dir: bool,
 }
 
 /// Something to copy.
@@ -101,7 +101,7 @@ impl Instruction {
     /// Fills in variables. In commands, the shell does that.
     pub fn expand(mut self, escape: char, lookup: Lookup<'_>) -> Result<Self, String> {
         let budget = Budget::default();
-        let fill = |text: &mut String| -> Result<(), String> {
+        let expand_in_place = |text: &mut String| -> Result<(), String> {
             *text = budget.expand(text, escape, lookup)?;
             Ok(())
         };
@@ -110,18 +110,20 @@ impl Instruction {
             Self::Arg(_) | Self::Cmd(_) | Self::Entrypoint(_) | Self::Healthcheck(_) => {}
             Self::Env(pairs) | Self::Label(pairs) => {
                 for (name, value) in pairs {
-                    fill(name)?;
-                    fill(value)?;
+                    expand_in_place(name)?;
+                    expand_in_place(value)?;
                 }
             }
-            Self::Expose(texts) => {
-                texts.iter_mut().try_for_each(fill)?;
-                *texts =
-                    texts.iter().flat_map(|t| t.split_whitespace()).map(str::to_owned).collect();
+            Self::Expose(values) => {
+                values.iter_mut().try_for_each(expand_in_place)?;
+                *values =
+                    values.iter().flat_map(|t| t.split_whitespace()).map(str::to_owned).collect();
             }
-            Self::Volume(texts) => texts.iter_mut().try_for_each(fill)?,
-            Self::Run(run) => run.mounts.iter_mut().try_for_each(fill)?,
-            Self::StopSignal(text) | Self::User(text) | Self::Workdir(text) => fill(text)?,
+            Self::Volume(values) => values.iter_mut().try_for_each(expand_in_place)?,
+            Self::Run(run) => run.mounts.iter_mut().try_for_each(expand_in_place)?,
+            Self::StopSignal(text) | Self::User(text) | Self::Workdir(text) => {
+                expand_in_place(text)?
+            }
             Self::Maintainer(_) | Self::Onbuild(_) | Self::Shell(_) => {}
         }
         Ok(self)
@@ -140,21 +142,21 @@ impl Argument {
     }
 }
 
-impl Copy {
+impl CopySpec {
     fn expand(&mut self, escape: char, lookup: Lookup<'_>, budget: &Budget) -> Result<(), String> {
-        let fill = |text: &mut String| -> Result<(), String> {
+        let expand_in_place = |text: &mut String| -> Result<(), String> {
             *text = budget.expand(text, escape, lookup)?;
             Ok(())
         };
-        fill(&mut self.target)?;
+        expand_in_place(&mut self.target)?;
         let flags = [&mut self.chown, &mut self.chmod, &mut self.checksum];
-        flags.into_iter().flatten().try_for_each(fill)?;
-        self.exclude.iter_mut().try_for_each(fill)?;
+        flags.into_iter().flatten().try_for_each(expand_in_place)?;
+        self.exclude.iter_mut().try_for_each(expand_in_place)?;
         for source in &mut self.sources {
             match source {
-                Source::Path(path) => fill(path)?,
+                Source::Path(path) => expand_in_place(path)?,
                 Source::Heredoc(heredoc) if heredoc.is_expanded => {
-                    heredoc.content = budget.expand_document(&heredoc.content, escape, lookup)?;
+                    heredoc.content = budget.expand_heredoc(&heredoc.content, escape, lookup)?;
                 }
                 Source::Heredoc(_) => {}
             }

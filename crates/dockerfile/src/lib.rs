@@ -11,18 +11,18 @@ mod file;
 mod glob;
 mod ignore;
 mod instruction;
+mod lexer;
 mod lines;
+mod parse;
 mod plan;
 #[cfg(test)]
 mod properties;
-mod read;
-mod words;
 
 pub use error::ParseError;
 pub use expand::{Budget, Lookup, expand};
-pub use file::{Dockerfile, Stage, Step, excerpt, trigger};
+pub use file::{Dockerfile, Stage, Step, excerpt, parse_trigger};
 pub use glob::Glob;
 pub use ignore::Ignore;
-pub use instruction::{Argument, Command, Copy, Healthcheck, Instruction, Run, Source};
+pub use instruction::{Argument, Command, CopySpec, Healthcheck, Instruction, Run, Source};
 pub use lines::Heredoc;
-pub use plan::{Base, Plan, Planned};
+pub use plan::{Base, Plan, PlannedStage};

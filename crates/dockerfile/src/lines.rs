@@ -1,10 +1,10 @@
 //! Joins the lines of a file that belong together: continued ones, and documents that begin with `<<NAME`.
 
 use crate::ParseError;
-use crate::words::words;
+use crate::lexer::tokenize;
 
 /// Most bytes of a Dockerfile. People write some kilobytes; documents within it may be longer.
-const MAX_FILE: usize = 4 << 20;
+const MAX_FILE_SIZE: usize = 4 << 20;
 
 /// Most documents of an instruction.
 const MAX_HEREDOCS: usize = 1000;
@@ -26,7 +26,7 @@ pub struct Heredoc {
     /// Whether variables in it are filled in: its name has no quotes.
     pub is_expanded: bool,
     /// How it is announced, such as `<<-EOF`.
-    pub mark: String,
+    pub marker: String,
     pub content: String,
 }
 
@@ -39,48 +39,48 @@ pub struct Lines {
 }
 
 /// Reads a file.
-pub fn read(text: &str) -> Result<Lines, ParseError> {
-    if text.len() > MAX_FILE {
-        return Err(ParseError::new(1, format!("longer than {MAX_FILE} bytes")));
+pub fn parse(text: &str) -> Result<Lines, ParseError> {
+    if text.len() > MAX_FILE_SIZE {
+        return Err(ParseError::new(1, format!("longer than {MAX_FILE_SIZE} bytes")));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let escape = directives(text)?;
+    let escape = parse_directives(text)?;
     let mut rest = text.lines().enumerate();
     let mut lines = Vec::new();
-    while let Some((at, first)) = rest.next() {
+    while let Some((index, first)) = rest.next() {
         let first = first.trim_start();
         if first.is_empty() || first.starts_with('#') {
             continue;
         }
-        let (mut text, mut is_continued) = part(first, escape);
-        let mut last = at;
-        while is_continued && let Some((at, next)) = rest.next() {
-            last = at;
+        let (mut text, mut is_continued) = strip_continuation(first, escape);
+        let mut last = index;
+        while is_continued && let Some((index, next)) = rest.next() {
+            last = index;
             if next.trim().is_empty() || next.trim_start().starts_with('#') {
                 continue;
             }
-            let (more, goes_on) = part(next, escape);
-            text.push_str(&more);
-            is_continued = goes_on;
+            let (continuation, continues) = strip_continuation(next, escape);
+            text.push_str(&continuation);
+            is_continued = continues;
         }
-        let mut heredocs = announced(&text, escape);
+        let mut heredocs = find_heredocs(&text, escape);
         if heredocs.len() > MAX_HEREDOCS {
-            let why = format!("more than {MAX_HEREDOCS} heredocs");
-            return Err(ParseError::new(at + 1, why));
+            let message = format!("more than {MAX_HEREDOCS} heredocs");
+            return Err(ParseError::new(index + 1, message));
         }
         for heredoc in &mut heredocs {
-            last = document(heredoc, &mut rest).ok_or_else(|| {
-                ParseError::new(at + 1, format!("unterminated heredoc {}", heredoc.name))
+            last = read_heredoc(heredoc, &mut rest).ok_or_else(|| {
+                ParseError::new(index + 1, format!("unterminated heredoc {}", heredoc.name))
             })?;
         }
         let text = text.trim_end().to_owned();
-        lines.push(Line { numbers: (at + 1, last + 1), text, heredocs });
+        lines.push(Line { numbers: (index + 1, last + 1), text, heredocs });
     }
     Ok(Lines { escape, lines })
 }
 
 /// A line without its end, and whether the next one belongs to it.
-fn part(line: &str, escape: char) -> (String, bool) {
+fn strip_continuation(line: &str, escape: char) -> (String, bool) {
     let trimmed = line.trim_end_matches([' ', '\t', '\r']);
     match trimmed.strip_suffix(escape) {
         // An escape before it takes its meaning.
@@ -90,14 +90,14 @@ fn part(line: &str, escape: char) -> (String, bool) {
 }
 
 /// The settings `# NAME=VALUE` that a file begins with. Gives the escape letter.
-fn directives(text: &str) -> Result<char, ParseError> {
+fn parse_directives(text: &str) -> Result<char, ParseError> {
     let mut seen: Vec<String> = Vec::new();
     let mut escape = '\\';
-    for (at, line) in text.lines().enumerate() {
-        let setting = line.trim().strip_prefix('#').and_then(|rest| rest.split_once('='));
-        let Some((name, value)) = setting else { break };
+    for (index, line) in text.lines().enumerate() {
+        let directive = line.trim().strip_prefix('#').and_then(|rest| rest.split_once('='));
+        let Some((name, value)) = directive else { break };
         let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
-        let error = |text: String| Err(ParseError::new(at + 1, text));
+        let error = |text: String| Err(ParseError::new(index + 1, text));
         if seen.contains(&name) {
             return error(format!("only one {name} parser directive can be used"));
         }
@@ -108,9 +108,9 @@ fn directives(text: &str) -> Result<char, ParseError> {
                     return error(format!("invalid escape token '{value}' does not match ` or \\"));
                 }
             },
-            "syntax" if !is_own(value) => {
-                let text = "only docker/dockerfile is built in";
-                return error(format!("syntax {value} is not supported: {text}"));
+            "syntax" if !is_supported_frontend(value) => {
+                let hint = "only docker/dockerfile is built in";
+                return error(format!("syntax {value} is not supported: {hint}"));
             }
             "syntax" | "check" => {}
             // What is unknown is a comment, and so is all that follows.
@@ -122,50 +122,49 @@ fn directives(text: &str) -> Result<char, ParseError> {
 }
 
 /// Whether a syntax is the one that is read here, in any version.
-fn is_own(image: &str) -> bool {
+fn is_supported_frontend(image: &str) -> bool {
     let name = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = name.split(['@', ':']).next().unwrap_or_default();
     ["docker/dockerfile", "docker/dockerfile-upstream"].contains(&name)
 }
 
 /// The documents that follow an instruction, still empty.
-fn announced(text: &str, escape: char) -> Vec<Heredoc> {
-    let mut all = words(text, escape);
-    let mut name = all.next().unwrap_or_default().to_ascii_uppercase();
+fn find_heredocs(text: &str, escape: char) -> Vec<Heredoc> {
+    let mut tokens = tokenize(text, escape);
+    let mut name = tokens.next().unwrap_or_default().to_ascii_uppercase();
     if name == "ONBUILD" {
-        name = all.next().unwrap_or_default().to_ascii_uppercase();
+        name = tokens.next().unwrap_or_default().to_ascii_uppercase();
     }
     if !["RUN", "COPY", "ADD"].contains(&name.as_str()) {
         return Vec::new();
     }
-    all.filter_map(|word| mark(&word)).take(MAX_HEREDOCS + 1).collect()
+    tokens.filter_map(|token| parse_heredoc_marker(&token)).take(MAX_HEREDOCS + 1).collect()
 }
 
-fn mark(word: &str) -> Option<Heredoc> {
-    let rest = word.trim_start_matches(|letter: char| letter.is_ascii_digit());
+fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
+    let rest = token.trim_start_matches(|ch: char| ch.is_ascii_digit());
     let quoted = rest.strip_prefix("<<")?;
     let quoted = quoted.strip_prefix('-').unwrap_or(quoted);
-    let name: String =
-        quoted.chars().filter(|letter| !['"', '\'', '\\'].contains(letter)).collect();
-    let is_name = !name.is_empty() && !name.contains('<');
-    is_name.then(|| Heredoc {
+    let name: String = quoted.chars().filter(|ch| !['"', '\'', '\\'].contains(ch)).collect();
+    let is_valid = !name.is_empty() && !name.contains('<');
+    is_valid.then(|| Heredoc {
         is_expanded: name == quoted,
-        mark: word.to_owned(),
+        marker: token.to_owned(),
         name,
         content: String::new(),
     })
 }
 
 /// Reads a document up to its end. Gives the line of that; `None` if there is none.
-fn document<'a>(
+fn read_heredoc<'a>(
     heredoc: &mut Heredoc,
     rest: &mut impl Iterator<Item = (usize, &'a str)>,
 ) -> Option<usize> {
-    let strips_tabs = heredoc.mark.contains("<<-");
-    for (at, line) in rest {
+    let strips_tabs = heredoc.marker.contains("<<-");
+    for (index, line) in rest {
         let line = if strips_tabs { line.trim_start_matches('\t') } else { line };
         if line == heredoc.name {
-            return Some(at);
+            return Some(index);
         }
         heredoc.content.push_str(line);
         heredoc.content.push('\n');
@@ -177,48 +176,48 @@ fn document<'a>(
 mod tests {
     use super::*;
 
-    fn texts(file: &str) -> Vec<String> {
-        read(file).unwrap().lines.into_iter().map(|line| line.text).collect()
+    fn logical_lines(file: &str) -> Vec<String> {
+        parse(file).unwrap().lines.into_iter().map(|line| line.text).collect()
     }
 
     #[test]
-    fn lines_are_continued_over_comments_and_empty_lines() {
+    fn continuation_skips_comments_and_blank_lines() {
         let file =
             "\u{feff}# no setting\n\nFROM a\r\nRUN one \\\n  # why\n\n  && two \\  \n&& three\n";
-        assert_eq!(texts(file), ["FROM a", "RUN one   && two && three"]);
-        assert_eq!(texts("RUN a \\\\\nRUN b"), ["RUN a \\\\", "RUN b"]);
-        assert_eq!(texts("# escape=`\nRUN a `\n b\nRUN c:\\"), ["RUN a  b", "RUN c:\\"]);
-        assert_eq!(read("\nRUN a \\\n b\n").unwrap().lines[0].numbers, (2, 3));
+        assert_eq!(logical_lines(file), ["FROM a", "RUN one   && two && three"]);
+        assert_eq!(logical_lines("RUN a \\\\\nRUN b"), ["RUN a \\\\", "RUN b"]);
+        assert_eq!(logical_lines("# escape=`\nRUN a `\n b\nRUN c:\\"), ["RUN a  b", "RUN c:\\"]);
+        assert_eq!(parse("\nRUN a \\\n b\n").unwrap().lines[0].numbers, (2, 3));
     }
 
     #[test]
-    fn documents_belong_to_the_line_that_names_them() {
+    fn attaches_heredocs_to_their_instruction() {
         let file = "RUN cat <<A >x && cat <<-'B'\n$a\nA\n\t#b\n\tB\nCMD <<x";
-        let lines = read(file).unwrap().lines;
+        let lines = parse(file).unwrap().lines;
         assert_eq!((lines.len(), lines[0].numbers), (2, (1, 5)));
-        let seen: Vec<(&str, &str, bool)> = lines[0]
+        let heredocs: Vec<(&str, &str, bool)> = lines[0]
             .heredocs
             .iter()
             .map(|doc| (doc.name.as_str(), doc.content.as_str(), doc.is_expanded))
             .collect();
-        assert_eq!(seen, [("A", "$a\n", true), ("B", "#b\n", false)]);
-        assert_eq!(read("\nRUN <<A\nx").unwrap_err().line, 2);
+        assert_eq!(heredocs, [("A", "$a\n", true), ("B", "#b\n", false)]);
+        assert_eq!(parse("\nRUN <<A\nx").unwrap_err().line, 2);
         let many = format!("COPY {} /x/", "<<A ".repeat(1001));
-        assert!(read(&many).unwrap_err().message.contains("more than 1000"));
-        assert!(read("RUN echo '<<A' 1 <<<b").unwrap().lines[0].heredocs.is_empty());
+        assert!(parse(&many).unwrap_err().message.contains("more than 1000"));
+        assert!(parse("RUN echo '<<A' 1 <<<b").unwrap().lines[0].heredocs.is_empty());
     }
 
     #[test]
-    fn settings_stand_at_the_top_and_foreign_ones_are_refused() {
-        assert!(read("# syntax=docker/dockerfile:1.7-labs\nFROM a").is_ok());
-        assert!(read("# comment\n# syntax=other/x\nFROM a").is_ok());
-        for (file, why) in [
+    fn validates_leading_parser_directives() {
+        assert!(parse("# syntax=docker/dockerfile:1.7-labs\nFROM a").is_ok());
+        assert!(parse("# comment\n# syntax=other/x\nFROM a").is_ok());
+        for (file, expected) in [
             ("# syntax=other/x\nFROM a", "other/x is not supported"),
             ("# escape=x\nFROM a", "invalid escape"),
             ("# escape=`\n# escape=`\n", "only one escape"),
         ] {
-            let error = read(file).unwrap_err().to_string();
-            assert!(error.contains(why), "{error}");
+            let error = parse(file).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

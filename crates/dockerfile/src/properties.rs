@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use crate::{Dockerfile, Glob, Ignore, expand};
 
 /// A text of pieces that mean something to the parser, in any order.
-fn file() -> impl Strategy<Value = String> {
-    let piece = prop_oneof![
+fn arb_dockerfile() -> impl Strategy<Value = String> {
+    let fragment = prop_oneof![
         6 => proptest::sample::select(vec![
             "\n", "\n", "\n", "\r\n", "\\\n", " ", " ", "\t", "\\", "`", "\"", "'", "$", "${", "}",
             ":-", "//", "#", "=", "[", "]", "[\"a\"]", ",", "<<A", "<<-'A'", "\nA\n", "\u{feff}",
@@ -20,16 +20,16 @@ fn file() -> impl Strategy<Value = String> {
         ]).prop_map(str::to_owned),
         1 => "\\PC{0,6}",
     ];
-    let pieces = proptest::collection::vec(piece, 0..60);
-    (any::<bool>(), pieces).prop_map(|(begins, pieces)| {
-        let text = pieces.concat();
-        if begins { format!("FROM a\n{text}") } else { text }
+    let fragments = proptest::collection::vec(fragment, 0..60);
+    (any::<bool>(), fragments).prop_map(|(starts_with_from, fragments)| {
+        let text = fragments.concat();
+        if starts_with_from { format!("FROM a\n{text}") } else { text }
     })
 }
 
 proptest! {
     #[test]
-    fn errors_and_steps_have_lines_of_the_file(text in file()) {
+    fn line_numbers_are_within_file(text in arb_dockerfile()) {
         let last = text.lines().count().max(1);
         let lookup = |name: &str| (name == "X").then(|| "1".to_owned());
         let file = match Dockerfile::parse(&text) {
@@ -50,12 +50,12 @@ proptest! {
     }
 
     #[test]
-    fn no_pattern_or_value_panics(text in file(), path in "[a-c/.*\u{e4}]{0,20}") {
+    fn no_pattern_or_value_panics(text in arb_dockerfile(), path in "[a-c/.*\u{e4}]{0,20}") {
         let _ = expand(&text, '\\', &|name: &str| Some(format!("{name}{path}")));
         if let Ok(ignore) = Ignore::parse(&text) {
             let _ = ignore.ignores(&path);
         }
-        if let Ok(glob) = Glob::of_paths(&text) {
+        if let Ok(glob) = Glob::parse_path_pattern(&text) {
             let _ = glob.matches(&path);
         }
     }

@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::copy("/bin/busybox", layer.join("bin/busybox"))?;
     let config = EngineConfig {
         root: dir.path().join("root"),
-        run: dir.path().join("run"),
+        run_dir: dir.path().join("run"),
         shim: shim.canonicalize()?,
         cgroup_parent: "swarm-engine-churn".to_owned(),
         registries: RegistryAccess::default(),
@@ -30,32 +30,32 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let rootfs = Rootfs { id: "busybox".to_owned(), layers: vec![layer], ..Rootfs::default() };
     cycle(&engine, &rootfs).await?;
 
-    let (begin, cpu) = (Instant::now(), cpu_time());
+    let (started_at, cpu) = (Instant::now(), cpu_time());
     for _ in 0..SERIAL {
         cycle(&engine, &rootfs).await?;
     }
-    let wall = begin.elapsed() / SERIAL;
+    let wall = started_at.elapsed() / SERIAL;
     println!("one after another: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu) / SERIAL);
 
-    let (begin, cpu) = (Instant::now(), cpu_time());
+    let (started_at, cpu) = (Instant::now(), cpu_time());
     let starts = (0..PARALLEL).map(|_| start(&engine, &rootfs, &["sleep", "1000"]));
     let ids = futures::future::try_join_all(starts).await?;
-    println!("{PARALLEL} at once: {:?} until all run", begin.elapsed());
+    println!("{PARALLEL} at once: {:?} until all run", started_at.elapsed());
     let mut shims = Vec::new();
     for state in engine.list() {
         shims.extend(state.pid.and_then(parent).and_then(pss));
     }
     let mean = shims.iter().sum::<u64>() / shims.len().max(1) as u64;
     println!("idle shim: {mean} KiB PSS (mean of {})", shims.len());
-    let begin = Instant::now();
-    let ends = ids.iter().map(|id| end(&engine, id));
-    futures::future::try_join_all(ends).await?;
-    println!("{PARALLEL} at once: {:?} until all are removed", begin.elapsed());
+    let started_at = Instant::now();
+    let removals = ids.iter().map(|id| stop_and_remove(&engine, id));
+    futures::future::try_join_all(removals).await?;
+    println!("{PARALLEL} at once: {:?} until all are removed", started_at.elapsed());
     println!("{PARALLEL} at once: {:?} CPU each", (cpu_time() - cpu) / PARALLEL as u32);
     let single = start(&engine, &rootfs, &["sleep", "1000"]).await?;
     let alone = engine.inspect(&single)?.pid.and_then(parent).and_then(pss);
     println!("idle shim alone: {} KiB PSS", alone.unwrap_or(0));
-    end(&engine, &single).await?;
+    stop_and_remove(&engine, &single).await?;
     Ok(())
 }
 
@@ -89,24 +89,24 @@ async fn start(engine: &Engine, rootfs: &Rootfs, args: &[&str]) -> Result<String
     Ok(container.id)
 }
 
-async fn end(engine: &Engine, id: &str) -> Result<(), EngineError> {
+async fn stop_and_remove(engine: &Engine, id: &str) -> Result<(), EngineError> {
     engine.stop(id, None, Some(Duration::ZERO)).await?;
     engine.remove(id, RemoveVolumes::Anonymous).await
 }
 
 /// CPU time of this process and of everything it started and awaited.
 fn cpu_time() -> Duration {
-    let of = |who| {
+    let rusage = |target| {
         // SAFETY: zero is a valid rusage, which the call fills.
         let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
         // SAFETY: the pointer is to a live rusage.
-        unsafe { libc::getrusage(who, &mut usage) };
+        unsafe { libc::getrusage(target, &mut usage) };
         let time = |t: libc::timeval| {
             Duration::from_secs(t.tv_sec as u64) + Duration::from_micros(t.tv_usec as u64)
         };
         time(usage.ru_utime) + time(usage.ru_stime)
     };
-    of(libc::RUSAGE_SELF) + of(libc::RUSAGE_CHILDREN)
+    rusage(libc::RUSAGE_SELF) + rusage(libc::RUSAGE_CHILDREN)
 }
 
 fn parent(pid: i32) -> Option<i32> {

@@ -8,24 +8,24 @@ use pathrs::flags::OpenFlags;
 use pathrs::procfs::{ProcfsBase, ProcfsHandle};
 
 /// Where the kernel lists its security modules' state.
-const SYSTEM: &str = "/sys";
+const SYSFS_ROOT: &str = "/sys";
 /// The files that set a process's profile: AppArmor's own, then the one that all security modules share on older kernels.
-const ATTRIBUTES: &[&str] = &["attr/apparmor/exec", "attr/exec"];
+const EXEC_ATTR_PATHS: &[&str] = &["attr/apparmor/exec", "attr/exec"];
 
 /// Fails if the host cannot apply the profile.
 pub fn check(profile: &str) -> Result<(), String> {
-    check_in(Path::new(SYSTEM), profile)
+    check_in(Path::new(SYSFS_ROOT), profile)
 }
 
-fn check_in(system: &Path, profile: &str) -> Result<(), String> {
-    let enabled = fs::read_to_string(system.join("module/apparmor/parameters/enabled"));
+fn check_in(sysfs: &Path, profile: &str) -> Result<(), String> {
+    let enabled = fs::read_to_string(sysfs.join("module/apparmor/parameters/enabled"));
     if !enabled.is_ok_and(|text| text.starts_with('Y')) {
         return Err(format!(
             "AppArmor profile {profile:?} is asked for, but this node has no AppArmor"
         ));
     }
     // Some hosts hide the list of profiles.
-    let Ok(loaded) = fs::read_to_string(system.join("kernel/security/apparmor/profiles")) else {
+    let Ok(loaded) = fs::read_to_string(sysfs.join("kernel/security/apparmor/profiles")) else {
         return Ok(());
     };
     let names = loaded.lines().filter_map(|line| line.rsplit_once(" (")).map(|(name, _)| name);
@@ -40,19 +40,19 @@ fn check_in(system: &Path, profile: &str) -> Result<(), String> {
 pub fn apply_at_exec(profile: &str) -> Result<(), String> {
     let write = |path: &&str| {
         let flags = OpenFlags::O_WRONLY | OpenFlags::O_CLOEXEC;
-        let opened =
+        let result =
             ProcfsHandle::new().and_then(|proc| proc.open(ProcfsBase::ProcSelf, path, flags));
-        let mut file = opened.map_err(|e| e.to_string())?;
+        let mut file = result.map_err(|e| e.to_string())?;
         file.write_all(format!("exec {profile}").as_bytes()).map_err(|e| e.to_string())
     };
-    let mut last = String::new();
-    for path in ATTRIBUTES {
+    let mut last_error = String::new();
+    for path in EXEC_ATTR_PATHS {
         match write(path) {
             Ok(()) => return Ok(()),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(format!("apply AppArmor profile {profile:?}: {last}"))
+    Err(format!("apply AppArmor profile {profile:?}: {last_error}"))
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_must_be_loaded_on_a_host_that_has_apparmor() {
+    fn requires_apparmor_enabled_and_profile_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let check = |profile: &str| check_in(dir.path(), profile);
         let missing = "AppArmor profile \"web\" is asked for, but this node has no AppArmor";

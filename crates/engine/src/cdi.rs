@@ -15,34 +15,34 @@ use std::path::{Path, PathBuf};
 pub use edits::Edits;
 
 use crate::excerpt::excerpt;
-use edits::Description;
+use edits::CdiSpec;
 
 /// The folders with the files. The second one, which a reboot empties, has the last word.
-pub const FOLDERS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+pub const SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// Largest file: a host with hundreds of GPUs has one of a few hundred kilobytes.
-const FILE_MAX: u64 = 4 << 20;
+const MAX_SPEC_SIZE: u64 = 4 << 20;
 
 /// Whether a text is the name of such a device: `vendor.com/class=name`.
-pub fn is_name(text: &str) -> bool {
-    let named = |(kind, device): (&str, &str)| {
-        let letters = |text: &str, more: &str| {
+pub fn is_qualified_name(text: &str) -> bool {
+    let is_valid = |(kind, device): (&str, &str)| {
+        let is_valid_part = |text: &str, extra_chars: &str| {
             text.starts_with(|c: char| c.is_ascii_alphanumeric())
-                && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
         };
-        let is_kind = |(vendor, class)| letters(vendor, ".-_") && letters(class, "-_.");
-        kind.split_once('/').is_some_and(is_kind) && letters(device, "-_.:")
+        let is_kind = |(vendor, class)| is_valid_part(vendor, ".-_") && is_valid_part(class, "-_.");
+        kind.split_once('/').is_some_and(is_kind) && is_valid_part(device, "-_.:")
     };
-    text.split_once('=').is_some_and(named)
+    text.split_once('=').is_some_and(is_valid)
 }
 
 /// The first of these kinds (`vendor.com/class`) that this node has a device of. Blocks on the disk.
-pub fn first_known<'k>(kinds: &[&'k str]) -> Option<&'k str> {
-    let known = Known::read(&FOLDERS.map(Path::new));
-    let has = |kind: &&&str| known.devices.keys().any(|name| is_of(name, kind));
-    kinds.iter().find(has).copied()
+pub fn first_available_kind<'k>(kinds: &[&'k str]) -> Option<&'k str> {
+    let registry = Registry::load(&SPEC_DIRS.map(Path::new));
+    let has_device = |kind: &&&str| registry.devices.keys().any(|name| has_kind(name, kind));
+    kinds.iter().find(has_device).copied()
 }
 
-fn is_of(name: &str, kind: &str) -> bool {
+fn has_kind(name: &str, kind: &str) -> bool {
     name.strip_prefix(kind).is_some_and(|rest| rest.starts_with('='))
 }
 
@@ -51,85 +51,85 @@ pub(crate) fn resolve(names: &[String]) -> Result<Edits, String> {
     if names.is_empty() {
         return Ok(Edits::default());
     }
-    Known::read(&FOLDERS.map(Path::new)).resolve(names)
+    Registry::load(&SPEC_DIRS.map(Path::new)).resolve(names)
 }
 
 /// All devices that are described on a node.
 #[derive(Default)]
-struct Known {
-    files: Vec<Description>,
+struct Registry {
+    files: Vec<CdiSpec>,
     /// By their names, the numbers of their files and of their places there. `None` if two files of one folder have it.
     devices: BTreeMap<String, Option<(usize, usize)>>,
     /// Files that cannot be used, with the reasons.
-    wrong: Vec<String>,
+    errors: Vec<String>,
 }
 
-impl Known {
-    fn read(folders: &[&Path]) -> Self {
-        let mut known = Self::default();
-        for folder in folders {
+impl Registry {
+    fn load(dirs: &[&Path]) -> Self {
+        let mut registry = Self::default();
+        for dir in dirs {
             let mut paths: Vec<PathBuf> =
-                fs::read_dir(folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
+                fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
             paths.sort();
-            let mut here = BTreeSet::new();
+            let mut dir_names = BTreeSet::new();
             for path in paths {
                 let name = path.extension().and_then(|name| name.to_str());
                 let Some(format @ ("json" | "yaml")) = name else { continue };
-                match read(&path, format) {
-                    Ok(file) => known.add(file, &mut here),
-                    Err(reason) => known.wrong.push(format!("{}: {reason}", path.display())),
+                match read_spec(&path, format) {
+                    Ok(file) => registry.add(file, &mut dir_names),
+                    Err(reason) => registry.errors.push(format!("{}: {reason}", path.display())),
                 }
             }
         }
-        known
+        registry
     }
 
     /// `here` are the names of devices in the same folder.
-    fn add(&mut self, file: Description, here: &mut BTreeSet<String>) {
-        for (at, name) in file.names().enumerate() {
-            let place = here.insert(name.clone()).then_some((self.files.len(), at));
-            self.devices.insert(name, place);
+    fn add(&mut self, file: CdiSpec, dir_names: &mut BTreeSet<String>) {
+        for (index, name) in file.names().enumerate() {
+            let location = dir_names.insert(name.clone()).then_some((self.files.len(), index));
+            self.devices.insert(name, location);
         }
         self.files.push(file);
     }
 
     fn resolve(&self, names: &[String]) -> Result<Edits, String> {
-        let place = |name: &String| self.devices.get(name).copied().flatten();
+        let location = |name: &String| self.devices.get(name).copied().flatten();
         let missing: Vec<String> =
-            names.iter().filter(|name| place(name).is_none()).map(excerpt).collect();
+            names.iter().filter(|name| location(name).is_none()).map(excerpt).collect();
         if !missing.is_empty() {
-            let mut text = format!("unresolvable CDI devices {}", missing.join(", "));
+            let mut message = format!("unresolvable CDI devices {}", missing.join(", "));
             if missing.iter().any(|name| self.devices.contains_key(name)) {
-                text += " (several files describe them)";
+                message += " (several files describe them)";
             }
             // The device may be in a file that cannot be read.
-            self.wrong.iter().for_each(|reason| text += &format!("; {reason}"));
-            return Err(text);
+            self.errors.iter().for_each(|reason| message += &format!("; {reason}"));
+            return Err(message);
         }
         let mut edits = Edits::default();
         let mut used = BTreeSet::new();
-        for (file, device) in names.iter().filter_map(place) {
-            let of_file = used.insert(file).then(|| self.files[file].common());
-            for more in of_file.into_iter().chain([self.files[file].device(device)]) {
-                edits.add(more)?;
+        for (file, device) in names.iter().filter_map(location) {
+            let common = used.insert(file).then(|| self.files[file].common());
+            for spec_edits in common.into_iter().chain([self.files[file].device(device)]) {
+                edits.add(spec_edits)?;
             }
         }
         Ok(edits)
     }
 }
 
-fn read(path: &Path, format: &str) -> Result<Description, String> {
+fn read_spec(path: &Path, format: &str) -> Result<CdiSpec, String> {
     let mut text = String::new();
     let file = File::open(path).map_err(|error| error.to_string())?;
-    file.take(FILE_MAX + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
-    if text.len() as u64 > FILE_MAX {
-        return Err(format!("larger than {FILE_MAX} bytes"));
+    file.take(MAX_SPEC_SIZE + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
+    if text.len() as u64 > MAX_SPEC_SIZE {
+        return Err(format!("larger than {MAX_SPEC_SIZE} bytes"));
     }
     let content = match format {
         "json" => serde_json::from_str(&text).map_err(|error| error.to_string())?,
         _ => yaml::parse(&text)?,
     };
-    Description::read(content)
+    CdiSpec::from_value(content)
 }
 
 #[cfg(test)]
@@ -158,36 +158,36 @@ devices:
     }
 
     #[test]
-    fn a_device_brings_its_own_edits_and_once_those_of_its_file() {
+    fn applies_device_edits_and_common_edits_once() {
         let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(first.path().join("a.yaml"), YAML).unwrap();
         fs::write(first.path().join("notes.txt"), "no description").unwrap();
-        let known = Known::read(&[first.path(), second.path()]);
-        let edits = known.resolve(&names(&["vendor.com/gpu=0", "vendor.com/gpu=all"])).unwrap();
+        let registry = Registry::load(&[first.path(), second.path()]);
+        let edits = registry.resolve(&names(&["vendor.com/gpu=0", "vendor.com/gpu=all"])).unwrap();
         assert_eq!(edits.env, ["VENDOR=yes", "VENDOR=all"]);
         assert_eq!(edits.devices[0].source, Path::new("/dev/null"));
-        let unknown = known.resolve(&names(&["vendor.com/gpu=7"])).unwrap_err();
+        let unknown = registry.resolve(&names(&["vendor.com/gpu=7"])).unwrap_err();
         assert_eq!(unknown, "unresolvable CDI devices vendor.com/gpu=7");
 
         fs::write(second.path().join("b.yaml"), YAML.replace("=all", "=new")).unwrap();
-        let edits = |known: &Known| known.resolve(&names(&["vendor.com/gpu=all"]));
-        let known = Known::read(&[first.path(), second.path()]);
-        assert_eq!(edits(&known).unwrap().env, ["VENDOR=yes", "VENDOR=new"]);
+        let edits = |registry: &Registry| registry.resolve(&names(&["vendor.com/gpu=all"]));
+        let registry = Registry::load(&[first.path(), second.path()]);
+        assert_eq!(edits(&registry).unwrap().env, ["VENDOR=yes", "VENDOR=new"]);
         fs::write(second.path().join("c.yaml"), YAML).unwrap();
         fs::write(second.path().join("d.json"), "{").unwrap();
-        let known = Known::read(&[first.path(), second.path()]);
-        let error = edits(&known).unwrap_err();
+        let registry = Registry::load(&[first.path(), second.path()]);
+        let error = edits(&registry).unwrap_err();
         assert!(error.contains("several files") && error.contains("d.json: EOF"), "{error}");
     }
 
     #[test]
-    fn names_have_a_vendor_a_class_and_a_device() {
+    fn validates_qualified_device_names() {
         for name in ["vendor.com/class=name", "nvidia.com/gpu=0:1", "a/b=GPU-1"] {
-            assert!(is_name(name), "{name}");
+            assert!(is_qualified_name(name), "{name}");
         }
         for other in ["/dev/kvm", "vendor.com/class", "/dev/a=b", "vendor.com/a/b=c", "a/b="] {
-            assert!(!is_name(other), "{other}");
+            assert!(!is_qualified_name(other), "{other}");
         }
-        assert!(is_of("nvidia.com/gpu=0", "nvidia.com/gpu") && !is_of("a/gpus=0", "a/gpu"));
+        assert!(has_kind("nvidia.com/gpu=0", "nvidia.com/gpu") && !has_kind("a/gpus=0", "a/gpu"));
     }
 }

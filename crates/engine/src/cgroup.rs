@@ -22,9 +22,9 @@ use subtree::SubtreeError;
 use crate::profile::device::Rule;
 
 /// How long the removal of a group waits for the end of its last process.
-const REMOVAL_DEADLINE: Duration = Duration::from_secs(2);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two attempts to remove a group.
-const REMOVAL_PAUSE: Duration = Duration::from_millis(5);
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The folder with all hierarchies.
 pub const ROOT: &str = "/sys/fs/cgroup";
@@ -49,14 +49,14 @@ const PROCS: &str = "cgroup.procs";
 const TASKS: &str = "tasks";
 
 /// Whether the host uses version 2 alone. A hybrid host counts as version 1.
-pub fn unified() -> bool {
+pub fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
 /// Prepares the groups above a container's group (see [`subtree`]). Version 1 needs no preparation.
 pub fn prepare(cgroup: &str) -> Result<(), SubtreeError> {
-    let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| unified()) else { return Ok(()) };
-    subtree::prepare(Path::new(ROOT), &group_of("self").unwrap_or_default(), parent)
+    let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| is_unified()) else { return Ok(()) };
+    subtree::prepare(Path::new(ROOT), &process_cgroup("self").unwrap_or_default(), parent)
 }
 
 /// Returns the cgroup of the process that copies the files of a stopped container.
@@ -65,52 +65,53 @@ pub fn file_helper(cgroup: &str) -> String {
 }
 
 /// Whether the host can restrict devices. Version 2 always can.
-pub fn limits_devices() -> bool {
-    unified() || Path::new(ROOT).join("devices").is_dir()
+pub fn supports_device_limits() -> bool {
+    is_unified() || Path::new(ROOT).join("devices").is_dir()
 }
 
 /// Whether the host can limit swap.
-pub fn counts_swap(cgroup: &str) -> bool {
-    if unified() {
-        return offers(cgroup, "memory.swap.max");
+pub fn supports_swap_limit(cgroup: &str) -> bool {
+    if is_unified() {
+        return has_control_file(cgroup, "memory.swap.max");
     }
     let memory = Path::new(ROOT).join("memory");
     !memory.is_dir() || memory.join("memory.memsw.limit_in_bytes").exists()
 }
 
 /// Whether the host can say for each container how readily its memory is swapped out. Version 2 has nothing like it.
-pub fn knows_swappiness() -> bool {
-    !unified()
+pub fn supports_swappiness() -> bool {
+    !is_unified()
 }
 
 /// Whether the host can prefer some containers to others at its disks.
-pub fn weighs_disks() -> bool {
-    if unified() {
-        let known = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
-        return known.is_ok_and(|known| known.split_whitespace().any(|name| name == "io"));
+pub fn supports_io_weight() -> bool {
+    if is_unified() {
+        let controllers = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
+        return controllers
+            .is_ok_and(|controllers| controllers.split_whitespace().any(|name| name == "io"));
     }
-    let disks = Path::new(ROOT).join("blkio");
-    ["blkio.weight", "blkio.bfq.weight"].iter().any(|file| disks.join(file).exists())
+    let blkio = Path::new(ROOT).join("blkio");
+    ["blkio.weight", "blkio.bfq.weight"].iter().any(|file| blkio.join(file).exists())
 }
 
 /// Whether the host can limit the number of processes.
-pub fn counts_processes(cgroup: &str) -> bool {
-    !unified() || offers(cgroup, "pids.max")
+pub fn supports_pids_limit(cgroup: &str) -> bool {
+    !is_unified() || has_control_file(cgroup, "pids.max")
 }
 
 /// Whether this group, which need not exist yet, has or would have the file.
-fn offers(cgroup: &str, file: &str) -> bool {
+fn has_control_file(cgroup: &str, file: &str) -> bool {
     let group = Path::new(ROOT).join(cgroup.trim_start_matches('/'));
     let controller = file.split('.').next().unwrap_or_default();
     let Some(parent) = group.parent() else { return false };
     let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
     // The root of the hierarchy has no such files itself.
-    let known = parent.join(file).exists() || parent == Path::new(ROOT);
-    known && enabled.split_whitespace().any(|name| name == controller)
+    let is_supported = parent.join(file).exists() || parent == Path::new(ROOT);
+    is_supported && enabled.split_whitespace().any(|name| name == controller)
 }
 
 /// The version 2 group of a process, which is a pid or `self`.
-fn group_of(process: &str) -> Option<String> {
+fn process_cgroup(process: &str) -> Option<String> {
     let text = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
     text.lines().find_map(|line| line.strip_prefix("0::")).map(str::to_owned)
 }
@@ -132,10 +133,10 @@ fn directories_in(mounts: &[PathBuf], cgroup: &str) -> Vec<PathBuf> {
 /// Mount points of all hierarchies under `/sys/fs/cgroup`.
 fn mounts() -> Vec<PathBuf> {
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mut found: Vec<PathBuf> = table.lines().filter_map(cgroup_mount).collect();
-    found.sort();
-    found.dedup();
-    found
+    let mut points: Vec<PathBuf> = table.lines().filter_map(cgroup_mount).collect();
+    points.sort();
+    points.dedup();
+    points
 }
 
 /// The mount point of a `mountinfo` line that is a cgroup hierarchy.
@@ -143,8 +144,8 @@ fn cgroup_mount(line: &str) -> Option<PathBuf> {
     let (left, right) = line.split_once(" - ")?;
     let kind = right.split(' ').next()?;
     let point = left.split(' ').nth(4)?;
-    let known = matches!(kind, "cgroup" | "cgroup2") && point.starts_with(ROOT);
-    known.then(|| PathBuf::from(point))
+    let is_cgroup = matches!(kind, "cgroup" | "cgroup2") && point.starts_with(ROOT);
+    is_cgroup.then(|| PathBuf::from(point))
 }
 
 /// Creates the container's groups before libcgroups does. They then belong to the host's root, so that a container with its own
@@ -152,7 +153,7 @@ fn cgroup_mount(line: &str) -> Option<PathBuf> {
 pub fn create(cgroup: &str) -> io::Result<()> {
     let is_joined = |mount: &PathBuf| {
         let name = mount.file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
-        unified() || name.split(',').any(|name| V1_CONTROLLERS.contains(&name))
+        is_unified() || name.split(',').any(|name| V1_CONTROLLERS.contains(&name))
     };
     let relative = cgroup.trim_start_matches('/');
     mounts()
@@ -163,11 +164,11 @@ pub fn create(cgroup: &str) -> io::Result<()> {
 
 /// Has the kernel prepare for a process that changes its group. It waits some 10 ms for all processors first, but not again for
 /// changes that come shortly afterwards. Takes as long itself, and is for a process that has nothing else to do.
-pub fn expect_change() {
-    let Some(own) = group_of("self") else { return };
-    let root = Path::new(ROOT).join(if unified() { "" } else { "unified" });
+pub fn prepare_migration() {
+    let Some(current) = process_cgroup("self") else { return };
+    let root = Path::new(ROOT).join(if is_unified() { "" } else { "unified" });
     // Without it, the change takes longer.
-    let _ = fs::write(root.join(own.trim_start_matches('/')).join(PROCS), "0");
+    let _ = fs::write(root.join(current.trim_start_matches('/')).join(PROCS), "0");
 }
 
 /// Moves the calling process, which must have one thread, into the container's groups. On version 2, a container may have created
@@ -180,7 +181,7 @@ pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
         let file = if thread.exists() { thread } else { directory.join(PROCS) };
         match fs::write(file, "0") {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                let group = group_of(&init.to_string()).ok_or(error)?;
+                let group = process_cgroup(&init.to_string()).ok_or(error)?;
                 fs::write(Path::new(ROOT).join(group.trim_start_matches('/')).join(PROCS), "0")?;
             }
             other => other?,
@@ -192,11 +193,11 @@ pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
 /// Restricts the container to these devices. On version 1 this replaces libcgroups' rules, which permit more.
 pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     let relative = cgroup.trim_start_matches('/');
-    if unified() {
+    if is_unified() {
         return device::restrict(&Path::new(ROOT).join(relative), allowed);
     }
     match Path::new(ROOT).join("devices").join(relative) {
-        group if group.is_dir() => device::restrict_by_text(&group, allowed),
+        group if group.is_dir() => device::restrict_v1(&group, allowed),
         _ => Ok(()),
     }
 }
@@ -226,8 +227,8 @@ pub fn kill(cgroup: &str) {
 /// Kills the processes of a group and of the groups below it.
 fn kill_tree(directory: &Path) {
     // Since Linux 5.14, version 2 kills all processes at once, so that none can escape by forking.
-    let at_once = directory.join("cgroup.kill");
-    if at_once.exists() && fs::write(at_once, "1").is_ok() {
+    let kill_file = directory.join("cgroup.kill");
+    if kill_file.exists() && fs::write(kill_file, "1").is_ok() {
         return;
     }
     let procs = fs::read_to_string(directory.join(PROCS)).unwrap_or_default();
@@ -242,20 +243,20 @@ fn kill_tree(directory: &Path) {
 
 /// Removes the container's groups after killing the remaining processes. Blocks for up to two seconds.
 pub fn remove(cgroup: &str) -> io::Result<()> {
-    let deadline = Instant::now() + REMOVAL_DEADLINE;
+    let deadline = Instant::now() + REMOVAL_TIMEOUT;
     loop {
-        let mut last = None;
+        let mut last_error = None;
         for directory in directories(cgroup) {
             if let Err(error) = remove_tree(&directory) {
-                last = Some(error);
+                last_error = Some(error);
             }
         }
-        match last {
+        match last_error {
             None => return Ok(()),
             Some(error) if Instant::now() > deadline => return Err(error),
             Some(_) => {
                 kill(cgroup);
-                std::thread::sleep(REMOVAL_PAUSE);
+                std::thread::sleep(REMOVAL_RETRY_DELAY);
             }
         }
     }
@@ -289,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hierarchies_of_both_versions_are_found_in_the_mount_table() {
+    fn parses_v1_and_v2_mounts() {
         let v1 = "35 30 0:31 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory";
         let v2 = "30 24 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw";
         let other = "36 30 0:5 / /dev rw - devtmpfs devtmpfs rw";
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_kills_are_counted_in_both_formats() {
+    fn parses_v1_and_v2_oom_kill_counts() {
         let v1 = "oom_kill_disable 0\nunder_oom 0\noom_kill 3\n";
         let v2 = "low 0\nhigh 0\nmax 12\noom 1\noom_kill 1\noom_group_kill 0\n";
         assert_eq!(oom_kill_count(v1), Some(3));
@@ -307,12 +308,12 @@ mod tests {
     }
 
     #[test]
-    fn the_root_group_is_never_touched() {
+    fn root_cgroup_is_never_returned() {
         assert!(directories("/").is_empty());
     }
 
     #[test]
-    fn a_group_is_removed_with_those_below_it() {
+    fn removes_cgroup_with_descendants() {
         let dir = tempfile::tempdir().unwrap();
         let group = dir.path().join("container");
         fs::create_dir_all(group.join("a/b")).unwrap();
@@ -323,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_can_end_its_processes_at_once_is_told_to() {
+    fn uses_cgroup_kill_if_available() {
         let dir = tempfile::tempdir().unwrap();
         let kill = dir.path().join("cgroup.kill");
         fs::write(&kill, "").unwrap();

@@ -3,45 +3,45 @@
 //! Each container has a record on the disk, and each live container has a shim. So the engine can be closed and opened again at
 //! any time without an effect on running containers.
 
-mod adopt;
 mod attach;
-mod change;
 mod client;
-mod command;
 mod commit;
-mod cover;
 mod create;
-mod end;
 mod events;
+mod exec;
+mod exec_sync;
 mod files;
 mod health;
 mod lifecycle;
-mod program;
+mod masked_paths;
+mod pending_volumes;
 mod propagation;
 mod resolv_conf;
 mod resolve;
+mod restore;
 mod secrets;
-mod session;
+mod shim_binary;
 mod spool;
-mod unfinished;
+mod update;
 mod usage;
+mod wait;
 
 pub use attach::{Attachment, Output};
 pub use create::Rootfs;
-pub use end::Condition;
 pub use events::{ContainerAction, ContainerEvent};
+pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
 pub use lifecycle::STOP_GRACE;
 pub use resolve::{DEFAULT_PATH, signal};
-pub use session::{Session, SessionEvent, SessionInput, SessionTerminal};
-pub use usage::{Counters, Sample, Traffic, traffic_of};
+pub use usage::{Counters, Sample, Traffic, read_traffic};
+pub use wait::Condition;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::Call;
+use client::ShimCall;
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use program::Program;
+use shim_binary::ShimBinary;
 use tokio::sync::{Notify, broadcast, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +58,7 @@ pub struct EngineConfig {
     /// The folder for images, volumes, records and logs. It must survive a reboot.
     pub root: PathBuf,
     /// The folder for sockets and mount points. A reboot may empty it.
-    pub run: PathBuf,
+    pub run_dir: PathBuf,
     /// The path of the program `swarmd-shim`.
     pub shim: PathBuf,
     /// The parent of the containers' cgroups. Each group has the container's id as its name.
@@ -77,10 +77,10 @@ struct Inner {
     config: EngineConfig,
     images: ImageStore,
     volumes: VolumeStore,
-    containers: Mutex<Table>,
+    containers: Mutex<ContainerTable>,
     events: broadcast::Sender<ContainerEvent>,
     /// The copy of the shim's program, which is made for the first container.
-    shim: Mutex<Option<Arc<Program>>>,
+    shim: Mutex<Option<Arc<ShimBinary>>>,
     /// Ends the tasks that watch containers, but not the containers.
     closed: CancellationToken,
 }
@@ -92,7 +92,7 @@ impl Drop for Inner {
 }
 
 #[derive(Default)]
-struct Table {
+struct ContainerTable {
     by_id: HashMap<String, Arc<Entry>>,
     /// The ids of containers by their names, including those that are being created.
     names: HashMap<String, String>,
@@ -104,55 +104,55 @@ struct Entry {
     record: RwLock<Arc<Record>>,
     phase: watch::Sender<Phase>,
     /// The last end of the container, told at each end.
-    last_end: watch::Sender<Option<ExitStatus>>,
+    last_exit: watch::Sender<Option<ExitStatus>>,
     /// Becomes true when the container is removed.
     removed: watch::Sender<bool>,
     /// Held while the container is set up and started, or changed.
-    changing: Arc<tokio::sync::Mutex<()>>,
+    op_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether the container has ended and its log is complete.
-    ended: watch::Sender<bool>,
+    exited: watch::Sender<bool>,
     health: watch::Sender<HealthState>,
     /// Why the last health check failed; empty if it did not.
     health_failure: Mutex<String>,
     health_log: Mutex<Arc<HealthLog>>,
-    live: Mutex<Live>,
+    live: Mutex<LiveState>,
     /// Told when the shim hangs and must be killed.
-    shim_hangs: Notify,
+    shim_hung: Notify,
 }
 
 #[derive(Default)]
-struct Live {
+struct LiveState {
     pid: Option<i32>,
     started_at: Option<u64>,
     is_paused: bool,
     /// Those who wait for the container's next start, to see all that it writes.
-    listeners: Vec<oneshot::Sender<Call>>,
+    attach_waiters: Vec<oneshot::Sender<ShimCall>>,
 }
 
 impl Entry {
     fn new(record: Record, phase: Phase) -> Self {
-        let last_end = match &phase {
+        let last_exit = match &phase {
             Phase::Exited(status) => Some(status.clone()),
             Phase::Created | Phase::Running => None,
         };
-        let ended = last_end.is_some();
+        let exited = last_exit.is_some();
         Self {
             id: record.id.clone(),
             record: RwLock::new(Arc::new(record)),
             phase: watch::Sender::new(phase),
-            last_end: watch::Sender::new(last_end),
+            last_exit: watch::Sender::new(last_exit),
             removed: watch::Sender::new(false),
-            changing: Arc::default(),
-            ended: watch::Sender::new(ended),
+            op_lock: Arc::default(),
+            exited: watch::Sender::new(exited),
             health: watch::Sender::new(HealthState::None),
             health_failure: Mutex::default(),
             health_log: Mutex::default(),
             live: Mutex::default(),
-            shim_hangs: Notify::new(),
+            shim_hung: Notify::new(),
         }
     }
 
-    fn live(&self) -> MutexGuard<'_, Live> {
+    fn live(&self) -> MutexGuard<'_, LiveState> {
         self.live.lock()
     }
 
@@ -195,7 +195,7 @@ impl Entry {
 impl Engine {
     /// Opens the engine and takes over existing containers. Running ones keep running, and none is restarted.
     pub async fn open(config: EngineConfig) -> Result<Self, EngineError> {
-        for dir in [config.root.join("containers"), config.run.clone()] {
+        for dir in [config.root.join("containers"), config.run_dir.clone()] {
             tokio::fs::create_dir_all(&dir)
                 .await
                 .map_err(EngineError::io(format!("make {}", dir.display())))?;
@@ -208,8 +208,8 @@ impl Engine {
         }
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
         let images = images.await.map_err(EngineError::Image)?;
-        let folder = config.root.join("volumes");
-        let volumes = blocking(move || VolumeStore::open(folder)).await?;
+        let dir = config.root.join("volumes");
+        let volumes = blocking(move || VolumeStore::open(dir)).await?;
         let inner = Inner {
             config,
             images,
@@ -220,8 +220,8 @@ impl Engine {
             closed: CancellationToken::new(),
         };
         let engine = Self { inner: Arc::new(inner) };
-        engine.adopt().await?;
-        engine.follow_resolv_conf();
+        engine.restore().await?;
+        engine.watch_resolv_conf();
         Ok(engine)
     }
 
@@ -257,7 +257,7 @@ impl Engine {
     pub fn logs(&self, id: &str, options: LogOptions) -> Result<reader::Lines, EngineError> {
         let entry = self.entry(id)?;
         let dir = self.dir(&entry.id).join(file::LOG);
-        Ok(reader::read(dir, options, entry.ended.subscribe()))
+        Ok(reader::read(dir, options, entry.exited.subscribe()))
     }
 
     fn entry(&self, id: &str) -> Result<Arc<Entry>, EngineError> {
@@ -273,20 +273,20 @@ impl Engine {
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, ContainerTable> {
         self.inner.containers.lock()
     }
 
     /// The program for new shims. The first call blocks on the disk.
-    fn shim(&self) -> Result<Arc<Program>, EngineError> {
+    fn shim(&self) -> Result<Arc<ShimBinary>, EngineError> {
         let mut copy = self.inner.shim.lock();
-        if let Some(program) = &*copy {
-            return Ok(program.clone());
+        if let Some(binary) = &*copy {
+            return Ok(binary.clone());
         }
         let path = &self.inner.config.shim;
-        let program = Program::copy_of(path)
+        let binary = ShimBinary::copy_from(path)
             .map_err(EngineError::io(format!("copy the shim {}", path.display())))?;
-        Ok(copy.insert(Arc::new(program)).clone())
+        Ok(copy.insert(Arc::new(binary)).clone())
     }
 
     /// The folder of a container, which survives a reboot.
@@ -296,7 +296,7 @@ impl Engine {
 
     /// The runtime folder of a container. Its path is short, because that of a socket is limited.
     fn run_dir(&self, id: &str) -> PathBuf {
-        self.inner.config.run.join(&id[..id.len().min(16)])
+        self.inner.config.run_dir.join(&id[..id.len().min(16)])
     }
 }
 

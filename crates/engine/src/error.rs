@@ -22,19 +22,19 @@ pub enum EngineError {
     NotExecutable { container: String, message: String, code: i32 },
     /// The host cannot give the container its own user namespace.
     #[error("container {container} cannot have users of its own: {message}")]
-    NoUsers { container: String, message: String },
+    UserNamespace { container: String, message: String },
     /// The specification is invalid or asks for something that this engine does not support.
     #[error("invalid container {container}: {message}")]
     InvalidSpec { container: String, message: String },
     /// The operation does not fit the container's state.
     #[error("container {container} is {state}, cannot {operation}")]
-    WrongState { container: String, state: &'static str, operation: &'static str },
+    InvalidState { container: String, state: &'static str, operation: &'static str },
     /// The container's shim is older than commands with streams of their own, or with privileges.
     #[error(
         "container {container} was started by an earlier version of swarmd, which cannot run \
          such commands: restart it"
     )]
-    OldShim { container: String },
+    OutdatedShim { container: String },
     /// No volume has this name.
     #[error("no such volume: {0}")]
     VolumeNotFound(String),
@@ -58,9 +58,9 @@ pub enum EngineError {
     Image(crate::image::ImageError),
     /// The node's disk is full.
     #[error(transparent)]
-    NoRoom(#[from] swarm_room::NoRoom),
+    InsufficientSpace(#[from] swarm_disk::InsufficientSpace),
     /// A file or socket of the engine failed.
-    #[error("{context}: {}", swarm_room::Said(source))]
+    #[error("{context}: {}", swarm_disk::ErrorDisplay(source))]
     Io { context: String, source: std::io::Error },
 }
 
@@ -72,14 +72,14 @@ impl EngineError {
     }
 
     /// The message for those who know which container it is about.
-    pub fn without_name(&self) -> String {
+    pub fn short_message(&self) -> String {
         match self {
             Self::NotExecutable { message, .. } | Self::Shim { message, .. } => message.clone(),
-            Self::NoUsers { message, .. } => {
+            Self::UserNamespace { message, .. } => {
                 format!("the container cannot have users of its own: {message}")
             }
             Self::InvalidSpec { message, .. } => format!("invalid container: {message}"),
-            Self::WrongState { state, operation, .. } => {
+            Self::InvalidState { state, operation, .. } => {
                 format!("the container is {state}, cannot {operation}")
             }
             other => other.to_string(),

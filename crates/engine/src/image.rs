@@ -7,20 +7,22 @@
 
 mod archive;
 mod blobs;
+mod build_cache;
 mod catalog;
 mod compression;
 mod config;
 mod derive;
 mod digest;
+mod disk_pressure;
 mod distribution;
 mod entries;
 mod error;
-mod folder;
+mod gc;
 mod import;
+mod index;
 mod json;
 mod layers;
-mod list;
-mod making;
+mod lease;
 mod manifest;
 mod names;
 mod new_image;
@@ -32,10 +34,8 @@ mod registry;
 mod relay;
 mod remove;
 mod restriction;
-mod room;
 mod save;
-mod spare;
-mod steps;
+mod temp_dir;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -53,42 +53,42 @@ use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
 use self::blobs::Blobs;
+use self::build_cache::BuildCache;
 use self::catalog::{Catalog, Record};
 use self::config::ConfigFile;
-use self::error::Doing;
+use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
 use self::manifest::{Descriptor, Document, Manifest};
 use self::names::Names;
-use self::steps::Steps;
 
 pub use self::archive::LoadedImage;
 pub(crate) use self::blobs::MAX_BLOB;
+pub use self::build_cache::CachedStep;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig};
 pub use self::distribution::Distribution;
 pub use self::error::{ImageError, Result};
-pub use self::folder::{Folder, is_archive};
+pub use self::gc::GcCandidate;
+pub use self::index::IndexEntrySpec;
 pub use self::json::MAX_JSON;
-pub use self::list::Listed;
-pub use self::making::{Held, Parts};
+pub use self::lease::{ImageParts, LayerLease};
 pub use self::manifest::{Image, Layer, Platform};
 pub use self::new_image::{NewImage, Origin};
 pub use self::pull::{PullOptions, PullProgress, PullStep};
-pub use self::push::{PushProgress, PushStep, Pushed};
+pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::reference::Reference;
 pub use self::registry::{
-    FindRegistry, InsecureRegistry, KnownRegistries, KnownRegistry, Mirror, RegistryAccess,
-    RegistryAuth, redirects,
+    InsecureRegistry, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
+    TrustedRegistry, redirect_policy,
 };
 pub use self::remove::Removed;
 pub use self::restriction::Restriction;
-pub use self::spare::Spare;
-pub use self::steps::Step;
+pub use self::temp_dir::{TempDir, is_archive};
 pub use self::tree::{Node, Tree, Walk};
 
 /// How long unused blobs are kept, so that an interrupted pull can continue.
 const ORPHAN_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Layers of an image that are unpacked at the same time. Each keeps a processor busy; more would only wait for the disk.
-const UNPACKED_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_UNPACKS: usize = 4;
 
 /// The image store. Clones share it.
 #[derive(Clone, Debug)]
@@ -102,11 +102,11 @@ struct Inner {
     blobs: Blobs,
     layers: Layers,
     catalog: Catalog,
-    steps: Steps,
+    steps: BuildCache,
     /// Layers of builds that go on, by the number of the build.
-    held: Mutex<BTreeMap<u64, Vec<Layer>>>,
+    leases: Mutex<BTreeMap<u64, Vec<Layer>>>,
     /// Held while the catalog is changed, and while content is removed that the catalog does not need.
-    changes: Arc<tokio::sync::Mutex<()>>,
+    catalog_lock: Arc<tokio::sync::Mutex<()>>,
     downloads: KeyedLocks,
     registries: RegistryAccess,
 }
@@ -129,15 +129,15 @@ impl ImageStore {
     /// Opens or creates the store in `root`, and removes what a crash has left. Only one process may open a store at a time.
     pub async fn open(root: PathBuf, registries: RegistryAccess) -> Result<Self> {
         blocking(move || {
-            blobs::make_dir(&root)?;
-            clear(&root.join("tmp"))?;
+            blobs::create_private_dir(&root)?;
+            clear_dir(&root.join("tmp"))?;
             let inner = Inner {
                 blobs: Blobs::open(&root)?,
                 layers: Layers::open(&root)?,
                 catalog: Catalog::open(&root)?,
-                steps: Steps::open(&root)?,
-                held: Mutex::default(),
-                changes: Arc::default(),
+                steps: BuildCache::open(&root)?,
+                leases: Mutex::default(),
+                catalog_lock: Arc::default(),
                 downloads: KeyedLocks::default(),
                 registries,
                 root,
@@ -179,7 +179,7 @@ impl ImageStore {
     }
 
     /// How many images there are, and the bytes of all their layers, each of which counts once.
-    pub async fn total(&self) -> Result<(usize, u64)> {
+    pub async fn total_size(&self) -> Result<(usize, u64)> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
             // One that cannot be read is named in the list.
@@ -206,17 +206,17 @@ impl ImageStore {
             return Err(ImageError::InvalidReference { reference: new.to_owned(), reason });
         }
         let name = name.to_owned();
-        self.change(move |inner| {
+        self.with_catalog_lock(move |inner| {
             let before = inner.catalog.records();
             let mut records = before.as_ref().clone();
-            let (list, new) = (records.list(&name).cloned(), reference.familiar());
+            let (list, new) = (records.index_digest(&name).cloned(), reference.familiar());
             // The other names stay as they are.
             let record = Record { tags: [new.clone()].into(), ..records.find(&name)?.clone() };
             records.add(record);
             records.lists.extend(list.map(|list| (new, list)));
-            let lost = inner.lost(&before, &records);
+            let orphaned = inner.orphaned_index_blobs(&before, &records);
             inner.catalog.publish(records)?;
-            inner.remove_unneeded(&lost)
+            inner.remove_unreferenced(&orphaned)
         })
         .await
     }
@@ -234,7 +234,7 @@ impl ImageStore {
         }
         let unpacked: Vec<_> =
             layers.iter().rev().map(|layer| self.unpacked_layer(layer, layers)).collect();
-        stream::iter(unpacked).buffered(UNPACKED_AT_ONCE).try_collect().await
+        stream::iter(unpacked).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
     }
 
     /// The folder of one of these layers.
@@ -281,7 +281,7 @@ impl ImageStore {
     /// fetches an image must ask again until nothing is missing.
     pub async fn manifest_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
         let digest = digest.to_owned();
-        self.with_inner(move |inner| inner.needed_by(&digest)).await
+        self.with_inner(move |inner| inner.required_blobs(&digest)).await
     }
 
     /// Names an image whose blobs were stored one by one. `digest` is that of its manifest or index. Fails if a blob is
@@ -294,27 +294,28 @@ impl ImageStore {
         restriction: Option<&Restriction>,
     ) -> Result<Image> {
         let reference = Reference::parse(name)?;
-        let names = Names::of(&reference, digest).restricted(restriction);
-        let (digest, wanted) = (digest.to_owned(), names.clone());
-        let image =
-            self.with_inner(move |inner| inner.received(&reference, &digest, &wanted)).await?;
+        let names = Names::from_reference(&reference, digest).restricted(restriction);
+        let (digest, requested) = (digest.to_owned(), names.clone());
+        let image = self
+            .with_inner(move |inner| inner.verify_received(&reference, &digest, &requested))
+            .await?;
         self.verify_layers(&image, restriction).await?;
-        self.change(move |inner| inner.record(&image.digest, &names)).await
+        self.with_catalog_lock(move |inner| inner.record(&image.digest, &names)).await
     }
 
     /// Unpacks an image whose content is here, and gives it its names only then. One that cannot be unpacked takes no name from
     /// another, and is removed.
-    async fn name_unpacked(&self, image: &Image, names: Names) -> Result<Image> {
+    async fn unpack_and_tag(&self, image: &Image, names: Names) -> Result<Image> {
         // Nothing else keeps its layers yet.
-        let held = self.hold();
-        held.add(&image.layers);
+        let lease = self.lease();
+        lease.add(&image.layers);
         let unpacked = self.unpacked(image).await;
         let (digest, id) = (image.digest.clone(), image.id.clone());
-        self.change(move |inner| {
-            drop(held);
+        self.with_catalog_lock(move |inner| {
+            drop(lease);
             let Err(error) = unpacked else { return inner.record(&digest, &names) };
             let records = inner.catalog.records();
-            if !records.images.iter().any(|known| known.digest == digest) {
+            if !records.images.iter().any(|existing| existing.digest == digest) {
                 let record = Record { digest, id, digests: names.digests, ..Record::default() };
                 inner.remove_content(&record, &records)?;
             }
@@ -333,11 +334,11 @@ impl ImageStore {
     }
 
     /// Does the same while no other call changes the catalog.
-    async fn change<T: Send + 'static>(
+    async fn with_catalog_lock<T: Send + 'static>(
         &self,
         f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let lock = self.inner.changes.clone().lock_owned().await;
+        let lock = self.inner.catalog_lock.clone().lock_owned().await;
         self.with_inner(move |inner| {
             let _lock = lock;
             f(inner)
@@ -367,7 +368,7 @@ impl Inner {
         }
     }
 
-    fn needed_by(&self, digest: &str) -> Result<Vec<(String, u64)>> {
+    fn required_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
         let resolved = self.resolve(digest)?;
         let mut needed = Vec::new();
         if resolved.digest != digest {
@@ -381,10 +382,13 @@ impl Inner {
     }
 
     /// Returns the image with this manifest or index, after checking that it is complete and matches the reference.
-    fn received(&self, reference: &Reference, digest: &str, names: &Names) -> Result<Image> {
-        digest::hex_of(digest)?;
+    fn verify_received(&self, reference: &Reference, digest: &str, names: &Names) -> Result<Image> {
+        digest::hex_part(digest)?;
         if !self.blobs.has(digest) {
-            return Err(ImageError::MissingBlob { image: names.any(), digest: digest.to_owned() });
+            return Err(ImageError::MissingBlob {
+                image: names.display_name(),
+                digest: digest.to_owned(),
+            });
         }
         let resolved = self.resolve(digest)?;
         if let Some(pinned) = reference.digest.as_deref()
@@ -392,7 +396,7 @@ impl Inner {
         {
             blobs::verify(&format!("the manifest of {reference}"), pinned, &resolved.digest)?;
         }
-        self.complete(&resolved.digest, names)
+        self.verify_complete(&resolved.digest, names)
     }
 
     fn image(&self, record: &Record) -> Result<Image> {
@@ -405,9 +409,9 @@ impl Inner {
     }
 
     /// The image with this manifest, which is to get these names. Fails if any of its content is missing, or not what it says.
-    fn complete(&self, digest: &str, names: &Names) -> Result<Image> {
+    fn verify_complete(&self, digest: &str, names: &Names) -> Result<Image> {
         let missing = |digest: &str| ImageError::MissingBlob {
-            image: names.any(),
+            image: names.display_name(),
             digest: digest.to_owned(),
         };
         if !self.blobs.has(digest) {
@@ -417,9 +421,9 @@ impl Inner {
         if let Some(blob) = self.blobs.missing(&manifest) {
             return Err(missing(blob));
         }
-        if let Some(blob) = self.blobs.of_other_length(&manifest) {
-            let text = format!("its manifest says that {} has {} bytes", blob.digest, blob.size);
-            return Err(ImageError::Invalid(text));
+        if let Some(blob) = self.blobs.find_size_mismatch(&manifest) {
+            let message = format!("its manifest says that {} has {} bytes", blob.digest, blob.size);
+            return Err(ImageError::Invalid(message));
         }
         let (digest, id) = (digest.to_owned(), manifest.config.digest);
         self.image(&Record { digest, id, ..Record::default() })
@@ -427,7 +431,7 @@ impl Inner {
 
     /// Records an image. Fails if a blob is missing. The caller must hold `changes`.
     fn record(&self, digest: &str, names: &Names) -> Result<Image> {
-        let id = self.complete(digest, names)?.id;
+        let id = self.verify_complete(digest, names)?.id;
         let before = self.catalog.records();
         let mut records = before.as_ref().clone();
         let record = Record {
@@ -439,14 +443,14 @@ impl Inner {
             ..Record::default()
         };
         let tags = record.tags.clone();
-        let known = records.add(record).clone();
+        let stored = records.add(record).clone();
         if let Some(list) = &names.list {
             records.lists.extend(tags.into_iter().map(|tag| (tag, list.clone())));
         }
-        let lost = self.lost(&before, &records);
+        let orphaned = self.orphaned_index_blobs(&before, &records);
         self.catalog.publish(records)?;
-        self.remove_unneeded(&lost)?;
-        self.image(&known)
+        self.remove_unreferenced(&orphaned)?;
+        self.image(&stored)
     }
 }
 
@@ -462,6 +466,6 @@ async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'sta
 }
 
 /// Removes a folder with temporary files.
-fn clear(dir: &Path) -> Result<()> {
-    crate::removal::remove(dir).doing(|| format!("clear folder {}", dir.display()))
+fn clear_dir(dir: &Path) -> Result<()> {
+    crate::removal::remove(dir).context(|| format!("clear folder {}", dir.display()))
 }

@@ -88,7 +88,7 @@ impl Inode {
         while let Some((parent, entry)) = pending.pop() {
             match openat(&parent.0, &entry, LOOKUP | OFlags::NOFOLLOW, Mode::empty()) {
                 Err(rustix::io::Errno::NOENT) => {}
-                found => enter(Self::new(found?)?, parent.1.join(entry), &mut pending)?,
+                result => enter(Self::new(result?)?, parent.1.join(entry), &mut pending)?,
             }
         }
         Ok(())
@@ -129,13 +129,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_is_not_opened() {
+    fn does_not_open_devices() {
         let error = Inode::lookup(Path::new("/dev/zero")).unwrap().open().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
     }
 
     #[test]
-    fn a_file_replaced_after_the_lookup_is_still_the_one_that_is_read() {
+    fn reads_original_file_after_replacement() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, "original").unwrap();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_does_not_follow_symlinks() {
+    fn walk_does_not_follow_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("a/b")).unwrap();
         symlink("/", dir.path().join("root")).unwrap();

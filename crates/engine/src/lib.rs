@@ -6,7 +6,7 @@
 mod apparmor;
 pub mod cdi;
 pub mod cgroup;
-mod changes;
+mod diff;
 mod disk_usage;
 mod engine;
 mod error;
@@ -24,16 +24,16 @@ pub mod ulimit;
 pub mod volume;
 pub mod wire;
 
-pub use changes::{Change, ChangeKind};
+pub use diff::{Change, ChangeKind};
 pub use disk_usage::size_of;
 pub use engine::{
     Attachment, Condition, ContainerAction, ContainerEvent, Counters, DEFAULT_PATH, Engine,
     EngineConfig, Output, Rootfs, STOP_GRACE, Sample, Session, SessionEvent, SessionInput,
-    SessionTerminal, Traffic, signal, traffic_of,
+    SessionTerminal, Traffic, read_traffic, signal,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
-pub use removal::remove as remove_folder;
+pub use removal::remove as remove_dir;
 pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,

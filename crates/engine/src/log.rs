@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 /// Bytes before a record's data.
-pub const HEADER: usize = 13;
+pub const HEADER_SIZE: usize = 13;
 /// Bytes after a record's data.
-pub const TRAILER: usize = 4;
+pub const TRAILER_SIZE: usize = 4;
 /// The longest data of one record. Longer lines are split and marked as partial.
 pub const MAX_DATA: usize = 16 << 10;
 /// This flag means that the line continues in the next record of the stream.
-const PARTIAL: u8 = 0x80;
+const PARTIAL_FLAG: u8 = 0x80;
 
 /// The source of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
-    fn wants(&self, line: &LogLine) -> bool {
+    fn matches(&self, line: &LogLine) -> bool {
         let stream = match line.stream {
             LogStream::Stdout => self.stdout,
             LogStream::Stderr => self.stderr,
@@ -75,31 +75,31 @@ impl LogOptions {
 pub fn encode(out: &mut Vec<u8>, time: u64, stream: LogStream, partial: bool, data: &[u8]) {
     let length = (data.len() as u32).to_le_bytes();
     out.extend_from_slice(&time.to_le_bytes());
-    out.push(stream as u8 | if partial { PARTIAL } else { 0 });
+    out.push(stream as u8 | if partial { PARTIAL_FLAG } else { 0 });
     out.extend_from_slice(&length);
     out.extend_from_slice(data);
     out.extend_from_slice(&length);
 }
 
 /// Decodes time, stream, partial flag and length of the data. Returns `None` if the header is invalid.
-pub fn decode_header(bytes: &[u8; HEADER]) -> Option<(u64, LogStream, bool, usize)> {
+pub fn decode_header(bytes: &[u8; HEADER_SIZE]) -> Option<(u64, LogStream, bool, usize)> {
     let mut time = [0; 8];
     time.copy_from_slice(&bytes[..8]);
     let mut length = [0; 4];
     length.copy_from_slice(&bytes[9..]);
-    let stream = match bytes[8] & !PARTIAL {
+    let stream = match bytes[8] & !PARTIAL_FLAG {
         0 => LogStream::Engine,
         1 => LogStream::Stdout,
         2 => LogStream::Stderr,
         _ => return None,
     };
     let length = u32::from_le_bytes(length) as usize;
-    let partial = bytes[8] & PARTIAL != 0;
+    let partial = bytes[8] & PARTIAL_FLAG != 0;
     (length <= MAX_DATA).then(|| (u64::from_le_bytes(time), stream, partial, length))
 }
 
 /// The path of a segment.
-pub fn segment(dir: &Path, number: u64) -> PathBuf {
+pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:08}"))
 }
 

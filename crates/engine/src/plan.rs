@@ -21,7 +21,7 @@ pub struct Plan {
     /// The container's persistent directory: `upper`, `work`, `hosts`, `hostname`, `resolv.conf`.
     pub dir: PathBuf,
     /// The folder of the users' seccomp profiles.
-    pub filters: PathBuf,
+    pub seccomp_dir: PathBuf,
     /// The container's cgroup, as an absolute path within each hierarchy.
     pub cgroup: String,
     pub args: Vec<String>,
@@ -37,7 +37,7 @@ pub struct Plan {
     pub mounts: Vec<PlanMount>,
     /// Where binds would show what the container does not get.
     #[serde(default)]
-    pub covers: Vec<Cover>,
+    pub masked_paths: Vec<MaskedPath>,
     pub network: NetworkMode,
     #[serde(default)]
     pub pid: Sharing,
@@ -59,9 +59,9 @@ pub struct Plan {
     pub shm_size: u64,
     /// The host's user id for the container's root, if the container has its own user namespace.
     #[serde(default)]
-    pub users: Option<u32>,
+    pub userns_root_id: Option<u32>,
     #[serde(default)]
-    pub filter: Filter,
+    pub seccomp: SeccompFilter,
     /// The name of an AppArmor profile.
     #[serde(default)]
     pub apparmor: Option<String>,
@@ -107,7 +107,7 @@ pub enum StandardStreams {
 impl StandardStreams {
     const ALL: [Self; 3] = [Self::Output, Self::Input, Self::Terminal];
 
-    pub fn of(plan: &Plan) -> Self {
+    pub fn from_plan(plan: &Plan) -> Self {
         match plan {
             Plan { terminal: Some(_), .. } => Self::Terminal,
             Plan { stdin: true, .. } => Self::Input,
@@ -116,7 +116,7 @@ impl StandardStreams {
     }
 
     /// The word on the shim's command line.
-    pub fn word(self) -> &'static str {
+    pub fn as_arg(self) -> &'static str {
         match self {
             Self::Output => "output",
             Self::Input => "input",
@@ -125,8 +125,8 @@ impl StandardStreams {
     }
 
     /// The streams that the word stands for.
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|streams| streams.word() == word)
+    pub fn from_arg(arg: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|streams| streams.as_arg() == arg)
     }
 }
 
@@ -155,22 +155,22 @@ impl Plan {
     }
 
     /// The host's id for a user or group id of the container.
-    pub fn on_host(&self, id: u32) -> u32 {
-        self.users.unwrap_or(0).saturating_add(id)
+    pub fn to_host_id(&self, id: u32) -> u32 {
+        self.userns_root_id.unwrap_or(0).saturating_add(id)
     }
 
     /// All variables of the container's processes.
     pub fn environment(&self) -> Vec<String> {
-        let named = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-        let own: Vec<String> = self.env.iter().map(named).collect();
-        let added = self.run_env.iter().filter(|entry| !own.contains(&named(entry)));
+        let key = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
+        let keys: Vec<String> = self.env.iter().map(key).collect();
+        let added = self.run_env.iter().filter(|entry| !keys.contains(&key(entry)));
         self.env.iter().chain(added).cloned().collect()
     }
 }
 
 /// The system call filter of the container's processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Filter {
+pub enum SeccompFilter {
     /// The engine's default filter for the container's capabilities.
     #[default]
     Default,
@@ -181,7 +181,7 @@ pub enum Filter {
 
 /// Something empty over a file or folder of the host that a bind would show.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cover {
+pub struct MaskedPath {
     pub target: PathBuf,
 }
 
@@ -235,7 +235,7 @@ impl PlanMount {
 }
 
 /// Comes on the shim's standard input instead of its end if the container's surroundings cannot be had.
-pub const CALLED_OFF: &[u8] = b"called off\n";
+pub const CANCEL_MARKER: &[u8] = b"called off\n";
 
 /// Precedes the `len` bytes of a secret or config on the shim's standard input.
 #[derive(Debug, Serialize, Deserialize)]
@@ -248,7 +248,7 @@ pub struct FileHeader {
 }
 
 /// The code of a failure that is caused by the container's own user namespace.
-pub const NO_USERS: i32 = -1;
+pub const USERNS_ERROR_CODE: i32 = -1;
 
 /// The shim's report on its standard output once the container is set up or has failed.
 #[derive(Debug, Serialize, Deserialize)]

@@ -99,25 +99,25 @@ pub fn capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, Stri
     let drop = canonical(drop)?;
     let all_added = add.iter().any(|name| name == "ALL");
     let all_dropped = drop.iter().any(|name| name == "ALL");
-    let kept = ALL_CAPABILITIES.iter().filter(|name| {
-        let named = |list: &[String]| list.iter().any(|item| item == *name);
+    let granted = ALL_CAPABILITIES.iter().filter(|name| {
+        let is_listed = |list: &[String]| list.iter().any(|item| item == *name);
         let base = if all_dropped { false } else { all_added || CAPABILITIES.contains(name) };
-        (base || named(&add) || (all_added && !all_dropped)) && !named(&drop)
+        (base || is_listed(&add) || (all_added && !all_dropped)) && !is_listed(&drop)
     });
-    Ok(kept.map(|name| (*name).to_owned()).collect())
+    Ok(granted.map(|name| (*name).to_owned()).collect())
 }
 
 /// All capabilities that a privileged container or command can be given: those of this process. A host may be a container too,
 /// and lack some.
-pub fn all_held() -> Vec<String> {
-    let held = held_mask();
+pub fn available_capabilities() -> Vec<String> {
+    let permitted = permitted_mask();
     let all = ALL_CAPABILITIES.iter().zip(0..);
-    let kept = all.filter(|(_, number)| held & (1 << number) != 0);
-    kept.map(|(name, _)| (*name).to_owned()).collect()
+    let granted = all.filter(|(_, number)| permitted & (1 << number) != 0);
+    granted.map(|(name, _)| (*name).to_owned()).collect()
 }
 
 /// The kernel's mask of the capabilities of this process.
-fn held_mask() -> u64 {
+fn permitted_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("CapPrm:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX)
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_changed_by_what_is_added_and_dropped() {
+    fn adds_and_drops_capabilities() {
         let caps = capabilities(&strings(&["net_admin"]), &strings(&["CAP_MKNOD"])).unwrap();
         assert!(caps.contains(&"CAP_NET_ADMIN".to_owned()));
         assert!(!caps.contains(&"CAP_MKNOD".to_owned()));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn dropping_all_leaves_only_what_is_added() {
+    fn all_keyword_combines_with_explicit_names() {
         let caps = capabilities(&strings(&["CHOWN"]), &strings(&["ALL"])).unwrap();
         assert_eq!(caps, strings(&["CAP_CHOWN"]));
         let caps = capabilities(&strings(&["ALL"]), &strings(&["SYS_ADMIN"])).unwrap();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_capability_is_named() {
+    fn rejects_unknown_capability() {
         let error = capabilities(&strings(&["FLY"]), &[]).unwrap_err();
         assert_eq!(error, "unknown capability \"FLY\"");
     }

@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
 /// The number of levels to descend. Few programs nest more. Each level takes an open file and less than a page of stack.
-const DEEPEST: u32 = 64;
+const MAX_DEPTH: u32 = 64;
 
 /// Removes a folder and everything in it. Does nothing if there is none.
 pub fn remove(path: &Path) -> io::Result<()> {
@@ -25,7 +25,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     };
     let mut names = 0..;
     // The listing may have missed folders that were moved up.
-    while empty(&top, 0, &top, &mut names)? {}
+    while remove_entries(&top, 0, &top, &mut names)? {}
     match fs::remove_dir(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -33,57 +33,62 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Removes what it finds in a folder so many levels below the top. False if that was nothing.
-fn empty(folder: &File, level: u32, top: &File, names: &mut RangeFrom<u64>) -> io::Result<bool> {
-    let mut found = false;
-    each(folder, |name| {
-        found = true;
-        if is_removed(folder, name)? {
+fn remove_entries(
+    dir: &File,
+    level: u32,
+    top: &File,
+    names: &mut RangeFrom<u64>,
+) -> io::Result<bool> {
+    let mut had_entries = false;
+    for_each_entry(dir, |name| {
+        had_entries = true;
+        if try_unlink(dir, name)? {
             return Ok(());
         }
-        if level == DEEPEST {
-            return move_up(folder, name, top, names);
+        if level == MAX_DEPTH {
+            return move_up(dir, name, top, names);
         }
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::RDONLY | OFlags::CLOEXEC;
-        let inner = File::from(openat(folder, name, flags, Mode::empty())?);
-        empty(&inner, level + 1, top, names)?;
-        gone(unlinkat(folder, name, AtFlags::REMOVEDIR)).map(drop)
+        let inner = File::from(openat(dir, name, flags, Mode::empty())?);
+        remove_entries(&inner, level + 1, top, names)?;
+        ignore_not_found(unlinkat(dir, name, AtFlags::REMOVEDIR)).map(drop)
     })?;
-    Ok(found)
+    Ok(had_entries)
 }
 
-fn each(folder: &File, mut act: impl FnMut(&CStr) -> io::Result<()>) -> io::Result<()> {
-    for entry in Dir::read_from(folder)? {
+fn for_each_entry(dir: &File, mut visit: impl FnMut(&CStr) -> io::Result<()>) -> io::Result<()> {
+    for entry in Dir::read_from(dir)? {
         let entry = entry?;
         if ![c".", c".."].contains(&entry.file_name()) {
-            act(entry.file_name())?;
+            visit(entry.file_name())?;
         }
     }
     Ok(())
 }
 
 /// False if it is a folder.
-fn is_removed(folder: &File, name: &CStr) -> io::Result<bool> {
-    match unlinkat(folder, name, AtFlags::empty()) {
+fn try_unlink(dir: &File, name: &CStr) -> io::Result<bool> {
+    match unlinkat(dir, name, AtFlags::empty()) {
         Err(Errno::ISDIR) => Ok(false),
-        other => gone(other),
+        other => ignore_not_found(other),
     }
 }
 
 /// Somebody else may remove the same.
-fn gone(result: rustix::io::Result<()>) -> io::Result<bool> {
+fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<bool> {
     match result {
         Ok(()) | Err(Errno::NOENT) => Ok(true),
         Err(error) => Err(error.into()),
     }
 }
 
-fn move_up(folder: &File, name: &CStr, top: &File, names: &mut RangeFrom<u64>) -> io::Result<()> {
+fn move_up(dir: &File, name: &CStr, top: &File, names: &mut RangeFrom<u64>) -> io::Result<()> {
     for number in names {
-        let free = CString::new(number.to_string())?;
-        match renameat(folder, name, top, &free) {
+        let candidate = CString::new(number.to_string())?;
+        match renameat(dir, name, top, &candidate) {
             // There is something of this name.
             Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOTDIR) => {}
-            other => return gone(other).map(drop),
+            other => return ignore_not_found(other).map(drop),
         }
     }
     Ok(())
@@ -98,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_removed_however_deep_they_are() {
+    fn removes_deeply_nested_directories() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hostile");
         fs::create_dir(&path).unwrap();
@@ -113,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn links_are_removed_and_what_they_lead_to_is_not() {
+    fn removes_symlinks_without_following() {
         let dir = tempfile::tempdir().unwrap();
         let (path, other) = (dir.path().join("hostile"), dir.path().join("other"));
         let deep = format!("hostile/1/2/3{}", "/0".repeat(200));
-        for folder in [deep.as_str(), "hostile/0/1", "hostile/x/0/1", "other"] {
-            fs::create_dir_all(dir.path().join(folder)).unwrap();
+        for subdir in [deep.as_str(), "hostile/0/1", "hostile/x/0/1", "other"] {
+            fs::create_dir_all(dir.path().join(subdir)).unwrap();
         }
         fs::write(other.join("file"), "").unwrap();
         for link in ["link", "1/link", "1/2/3/link"] {

@@ -10,20 +10,20 @@
 //! - `serve` is the shim's loop from then on.
 //! - `at_rest` is a program of its own: it works on the files of a container that does not run.
 
-mod at_rest;
 mod capabilities;
 mod exec;
 mod files;
-mod filter;
+mod offline_copy;
+mod open_tree;
 mod pipe;
 mod process;
+mod seccomp;
 mod serve;
 mod setup;
 mod status;
 mod stdio;
 mod streams;
 mod terminal;
-mod tree;
 mod user;
 mod user_namespace;
 
@@ -41,15 +41,15 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 
+use self::open_tree::{HostRoot, SharedTrees};
 use self::pipe::{pipe, read_available};
 use self::streams::Streams;
-use self::tree::{HostRoot, SharedTrees};
 use crate::log::writer::Writer;
 use crate::plan::{Report, StandardStreams, file};
 use crate::wire::Failure;
 
 /// The first word of the command line that works on the files of a container that does not run.
-pub(crate) const FILES: &str = "files";
+pub(crate) const FILES_SUBCOMMAND: &str = "files";
 
 /// The command line that the engine passes.
 #[derive(Debug)]
@@ -67,35 +67,37 @@ struct Arguments {
 
 /// Runs the shim to its end. Returns the exit code of the process.
 pub fn main() -> i32 {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if let [FILES, dir, run, action] = words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        return at_rest::run(dir.as_ref(), run.as_ref(), action);
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if let [FILES_SUBCOMMAND, dir, run, action] =
+        args.iter().map(String::as_str).collect::<Vec<_>>()[..]
+    {
+        return offline_copy::run(dir.as_ref(), run.as_ref(), action);
     }
-    let arguments = match Arguments::parse(&words) {
+    let arguments = match Arguments::parse(&args) {
         Ok(arguments) => arguments,
         Err(message) => {
-            send(&failed(message));
+            send_report(&failure_report(message));
             return 2;
         }
     };
     match run(&arguments) {
         Ok(()) => 0,
         Err(message) => {
-            send(&failed(message));
+            send_report(&failure_report(message));
             1
         }
     }
 }
 
-fn failed(message: String) -> Report {
+fn failure_report(message: String) -> Report {
     Report::Failed { message, code: 0 }
 }
 
 impl Arguments {
-    fn parse(words: &[String]) -> Result<Self, String> {
+    fn parse(args: &[String]) -> Result<Self, String> {
         let usage =
             "usage: swarmd-shim DIR RUN LOG_SIZE LOG_FILES STREAMS [SHARED…] (started by swarmd)";
-        let [dir, run, size, files, streams, shared @ ..] = words else {
+        let [dir, run, size, files, streams, shared @ ..] = args else {
             return Err(usage.to_owned());
         };
         Ok(Self {
@@ -103,7 +105,7 @@ impl Arguments {
             run: run.into(),
             log_size: size.parse().map_err(|_| usage.to_owned())?,
             log_files: files.parse().map_err(|_| usage.to_owned())?,
-            streams: StandardStreams::from_word(streams).ok_or(usage)?,
+            streams: StandardStreams::from_arg(streams).ok_or(usage)?,
             shared: shared.iter().map(PathBuf::from).collect(),
         })
     }
@@ -114,7 +116,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     // They must be the host's own mounts, not the copies that this process has from now on.
     let shared = SharedTrees::open(&arguments.shared)?;
     let host = HostRoot::open()?;
-    leave_mounts()?;
+    unshare_mounts()?;
     std::env::set_current_dir(&arguments.run).map_err(|e| format!("enter run directory: {e}"))?;
     let listener = UnixListener::bind(file::SOCKET).map_err(|e| format!("bind socket: {e}"))?;
     listener.set_nonblocking(true).map_err(|e| format!("socket: {e}"))?;
@@ -128,27 +130,27 @@ fn run(arguments: &Arguments) -> Result<(), String> {
             let status = setup::Status { read: status_read, write: status_write };
             let (dir, run) = (&arguments.dir, &arguments.run);
             let host = (&shared, host);
-            let answer = setup::build(dir, run, inside, status, &notifier.registration, host);
-            let line = serde_json::to_vec(&answer).unwrap_or_default();
+            let report = setup::build(dir, run, inside, status, &notifier.registration, host);
+            let line = serde_json::to_vec(&report).unwrap_or_default();
             let _ = File::from(result_write).write_all(&line);
             status::exit(0);
         }
         ForkResult::Parent { child } => child,
     };
     drop((inside, status_write, result_write, shared, host));
-    crate::cgroup::expect_change();
+    crate::cgroup::prepare_migration();
     let report = setup_report(result_read, child);
     let pid = match report {
         Report::Created { pid } => pid,
         Report::Failed { .. } => {
-            send(&report);
+            send_report(&report);
             return Ok(());
         }
     };
-    let streams = outside.settle()?;
+    let streams = outside.finish()?;
     let pid_file = std::path::Path::new(file::PID);
-    let _ = swarm_room::spend(pid_file, || std::fs::write(pid_file, pid.to_string()));
-    send(&report);
+    let _ = swarm_disk::with_reserve(pid_file, || std::fs::write(pid_file, pid.to_string()));
+    send_report(&report);
     close_stdio()?;
     release_code_pages();
     let log = Writer::new(arguments.dir.join(file::LOG), arguments.log_size, arguments.log_files);
@@ -182,7 +184,7 @@ fn detach() -> Result<(), String> {
 }
 
 /// Gives this process mounts of its own.
-fn leave_mounts() -> Result<(), String> {
+fn unshare_mounts() -> Result<(), String> {
     nix::sched::unshare(CloneFlags::CLONE_NEWNS).map_err(|e| format!("unshare mounts: {e}"))?;
     // Mounts of this process must not appear on the host, but unmounts on the host must take effect here.
     nix::mount::mount(
@@ -216,13 +218,14 @@ fn blocked_signals() -> SigSet {
 /// Waits for the child that makes the container, and reads its report. The read does not wait for the end of the pipe, because
 /// the container's first process may still hold its writing end.
 fn setup_report(result: OwnedFd, child: Pid) -> Report {
-    let ended = nix::sys::wait::waitpid(child, None);
-    serde_json::from_str(&read_available(result))
-        .unwrap_or_else(|_| failed(format!("container setup ended without a result ({ended:?})")))
+    let status = nix::sys::wait::waitpid(child, None);
+    serde_json::from_str(&read_available(result)).unwrap_or_else(|_| {
+        failure_report(format!("container setup ended without a result ({status:?})"))
+    })
 }
 
 /// Sends the report to the engine, which reads one line.
-fn send(report: &Report) {
+fn send_report(report: &Report) {
     let mut line = serde_json::to_vec(report).unwrap_or_default();
     line.push(b'\n');
     let _ = nix::unistd::write(std::io::stdout(), &line);
@@ -244,16 +247,17 @@ fn close_stdio() -> Result<(), String> {
 /// Gives back the memory of code that only the setup or a command needed. If it is needed again, it is read from the page cache.
 /// Only mappings up to the code can be dropped: later ones hold relocated data.
 fn release_code_pages() {
-    let Ok(program) = std::env::current_exe() else { return };
+    let Ok(exe) = std::env::current_exe() else { return };
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    for line in maps.lines().filter(|line| line.ends_with(&*program.to_string_lossy())) {
+    for line in maps.lines().filter(|line| line.ends_with(&*exe.to_string_lossy())) {
         let is_code = line.contains(" r-xp ");
         if !is_code && !line.contains(" r--p ") {
             return;
         }
         let range = line.split(' ').next().and_then(|range| range.split_once('-'));
-        let number = |text: &str| usize::from_str_radix(text, 16).ok();
-        let Some((start, end)) = range.and_then(|(a, b)| Some((number(a)?, number(b)?))) else {
+        let parse_hex = |text: &str| usize::from_str_radix(text, 16).ok();
+        let Some((start, end)) = range.and_then(|(a, b)| Some((parse_hex(a)?, parse_hex(b)?)))
+        else {
             return;
         };
         // SAFETY: up to the code, a read-only private mapping of a file has no changes to lose. Dropped pages are read again on

@@ -164,7 +164,7 @@ pub struct DeviceRule {
 
 /// What a container of a user is given anew at each start.
 #[derive(Debug, Clone, Default)]
-pub struct Surroundings {
+pub struct StartOptions {
     pub network: NetworkMode,
     /// Replaces the container's own.
     pub hostname: Option<String>,
@@ -183,7 +183,7 @@ pub struct Surroundings {
     /// Secret environment variables for this run. They override variables of the same name.
     pub secret_env: SecretEnv,
     /// Replaces what the owner keeps with the container.
-    pub kept: Option<serde_json::Value>,
+    pub metadata: Option<serde_json::Value>,
 }
 
 /// A mount and its path in the container.

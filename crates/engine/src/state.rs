@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cdi::Edits;
 use crate::plan::{Plan, PlanMount};
-use crate::spec::{ContainerSpec, Healthcheck, Owner, Surroundings};
+use crate::spec::{ContainerSpec, Healthcheck, Owner, StartOptions};
 
 /// A container's identity, as `create` returns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Phase {
 
 impl Phase {
     /// Docker's word for the phase.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             Self::Created => "created",
             Self::Running => "running",
@@ -83,9 +83,9 @@ pub struct HealthLog {
 #[derive(Debug, Clone)]
 pub struct CheckResult {
     /// Nanoseconds since 1970.
-    pub began_at: u64,
+    pub started_at: u64,
     /// Nanoseconds since 1970.
-    pub ended_at: u64,
+    pub finished_at: u64,
     /// That of its command; -1 if it was ended or could not run.
     pub code: i32,
     /// The beginning of what it wrote, or why it could not run.
@@ -136,8 +136,8 @@ impl ContainerState {
     }
 
     /// What the container's owner keeps with it (`Engine::keep`).
-    pub fn kept(&self) -> &serde_json::Value {
-        &self.record.kept
+    pub fn metadata(&self) -> &serde_json::Value {
+        &self.record.metadata
     }
 
     /// The specification without its `files`.
@@ -190,7 +190,7 @@ pub(crate) struct Record {
     pub stop_signal: i32,
     /// What the container's owner keeps with it. The engine does not look at it.
     #[serde(default)]
-    pub kept: serde_json::Value,
+    pub metadata: serde_json::Value,
     /// Whether a container of a user was set up for a run at some time. Before that, it has no shim and has not ended.
     #[serde(default)]
     pub was_set_up: bool,
@@ -210,8 +210,8 @@ impl Record {
     }
 
     /// Gives the container what it has for one run.
-    pub fn surround(&mut self, with: Surroundings) {
-        let Surroundings {
+    pub fn apply_start_options(&mut self, options: StartOptions) {
+        let StartOptions {
             network,
             hostname,
             address,
@@ -222,13 +222,14 @@ impl Record {
             ipc,
             files: _,
             secret_env: _,
-            kept,
-        } = with;
-        self.kept = kept.unwrap_or_else(|| std::mem::take(&mut self.kept));
+            metadata,
+        } = options;
+        self.metadata = metadata.unwrap_or_else(|| std::mem::take(&mut self.metadata));
         let (spec, plan) = (&mut self.spec, &mut self.plan);
         if let Some(hostname) = hostname {
-            let is_own = |entry: &&mut String| **entry == format!("HOSTNAME={}", plan.hostname);
-            if let Some(entry) = plan.env.iter_mut().find(is_own) {
+            let is_hostname_var =
+                |entry: &&mut String| **entry == format!("HOSTNAME={}", plan.hostname);
+            if let Some(entry) = plan.env.iter_mut().find(is_hostname_var) {
                 *entry = format!("HOSTNAME={hostname}");
             }
             plan.hostname = hostname;

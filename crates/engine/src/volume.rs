@@ -18,17 +18,17 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use self::device::Device;
-use crate::disk_usage::{size_of, turn};
+use crate::disk_usage::{scan_permit, size_of};
 use crate::{EngineError, removal};
 
 /// The longest name of a volume, which is the limit for file names.
-const MAX_NAME: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 /// The folder with a volume's content, or the mount point for it.
 pub(crate) const DATA: &str = "_data";
 /// Events that are kept for a slow listener.
-const BACKLOG: usize = 256;
+const EVENT_BUFFER_SIZE: usize = 256;
 /// The prefix of folders with volumes that are being removed. No name of a volume begins with it.
-const TRASH: &str = ".removed-";
+const TRASH_PREFIX: &str = ".removed-";
 
 /// The volumes of an engine. Clones share them.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub struct VolumeStore {
     users: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
     /// A lock for each volume, which is held while the volume is created, removed, mounted or unmounted. This may take long, so
     /// `users` is never locked first.
-    changing: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
+    locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
     events: broadcast::Sender<(VolumeAction, String)>,
 }
 
@@ -51,7 +51,7 @@ pub enum VolumeAction {
 
 /// The source of a mount for a volume.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Content {
+pub(crate) struct MountSource {
     pub path: PathBuf,
     pub read_only: bool,
     pub recursive: bool,
@@ -84,8 +84,8 @@ impl VolumeStore {
         let root = fs::canonicalize(&root).map_err(EngineError::io("find volume directory"))?;
         record::recover(&root).map_err(EngineError::io("list volumes"))?;
         finish_removals(&root).map_err(EngineError::io("list volumes"))?;
-        let events = broadcast::Sender::new(BACKLOG);
-        Ok(Self { root, users: Arc::default(), changing: Arc::default(), events })
+        let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
+        Ok(Self { root, users: Arc::default(), locks: Arc::default(), events })
     }
 
     /// What happens to volumes from now on, with their names.
@@ -94,7 +94,7 @@ impl VolumeStore {
     }
 
     /// Fails only while nobody listens.
-    fn tell(&self, action: VolumeAction, name: &str) {
+    fn emit(&self, action: VolumeAction, name: &str) {
         let _ = self.events.send((action, name.to_owned()));
     }
 
@@ -111,7 +111,7 @@ impl VolumeStore {
             return Err(invalid(format!("volume driver {driver} is not built, only local is")));
         }
         let (store, name) = (self.clone(), name.to_owned());
-        blocking(move || store.make(&name, labels, options, false)).await
+        blocking(move || store.ensure(&name, labels, options, false)).await
     }
 
     /// One volume.
@@ -137,14 +137,14 @@ impl VolumeStore {
     /// Removes a volume and its content. Fails while a container uses it.
     pub async fn remove(&self, name: &str) -> Result<(), EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
-        blocking(move || store.discard(&name)).await
+        blocking(move || store.remove_blocking(&name)).await
     }
 
-    pub(crate) fn discard(&self, name: &str) -> Result<(), EngineError> {
+    pub(crate) fn remove_blocking(&self, name: &str) -> Result<(), EngineError> {
         let context = || EngineError::io(format!("remove volume {name}"));
         let trash = {
             // A container that needs this volume meanwhile waits and gets a new one.
-            let lock = self.lock_of(name);
+            let lock = self.volume_lock(name);
             let _guard = lock.lock();
             let volume = self.load(name)?;
             if let Some(container) = self.users(name).into_iter().next() {
@@ -158,23 +158,24 @@ impl VolumeStore {
                 fs::remove_dir(&volume.mountpoint).map_err(context())?;
             }
             // The folder is renamed first, so that a crash leaves no partial volume.
-            let make = || tempfile::Builder::new().prefix(TRASH).tempdir_in(&self.root);
-            let trash = swarm_room::spend(&self.root, make).map_err(context())?;
-            swarm_room::rename(&self.root.join(name), &trash.path().join(DATA))
+            let create_trash =
+                || tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root);
+            let trash = swarm_disk::with_reserve(&self.root, create_trash).map_err(context())?;
+            swarm_disk::rename(&self.root.join(name), &trash.path().join(DATA))
                 .map_err(context())?;
             trash
         };
-        self.tell(VolumeAction::Destroy, name);
+        self.emit(VolumeAction::Destroy, name);
         removal::remove(&trash.keep()).map_err(context())
     }
 
     /// The disk space that the volume uses, in bytes.
     pub async fn size(&self, name: &str) -> Result<u64, EngineError> {
         let content = self.get(name).await?.mountpoint;
-        let turn = turn().await;
+        let permit = scan_permit().await;
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
-            let _turn = turn;
+            let _permit = permit;
             size_of(&content).map_err(EngineError::io("measure a volume"))
         })
         .await
@@ -187,7 +188,7 @@ impl VolumeStore {
 
     /// Creates a volume unless it exists. If its content is elsewhere, it gets the new options, because this loses nothing. A
     /// container must acquire the volume first, so that it is not removed meanwhile. Blocks on the disk.
-    pub(crate) fn make(
+    pub(crate) fn ensure(
         &self,
         name: &str,
         labels: BTreeMap<String, String>,
@@ -196,17 +197,19 @@ impl VolumeStore {
     ) -> Result<Volume, EngineError> {
         check_name(name)?;
         let invalid = |reason: String| EngineError::InvalidVolume { name: name.to_owned(), reason };
-        Device::of(&options).map_err(invalid)?;
-        let lock = self.lock_of(name);
+        Device::parse(&options).map_err(invalid)?;
+        let lock = self.volume_lock(name);
         let _guard = lock.lock();
-        let known = match self.load(name) {
+        let existing = match self.load(name) {
             Err(EngineError::VolumeNotFound(_)) => None,
             other => Some(other?),
         };
-        let is_new = known.is_none();
-        let volume = match known {
-            Some(known) if options.is_empty() || known.options == options => return Ok(known),
-            Some(known) if known.options.is_empty() => {
+        let is_new = existing.is_none();
+        let volume = match existing {
+            Some(existing) if options.is_empty() || existing.options == options => {
+                return Ok(existing);
+            }
+            Some(existing) if existing.options.is_empty() => {
                 return Err(invalid(
                     "it exists on this node with content of its own, and has other options now: \
                      remove it with \
@@ -214,10 +217,10 @@ impl VolumeStore {
                         .into(),
                 ));
             }
-            Some(mut known) => {
+            Some(mut existing) => {
                 // The new labels may restrict access to the new device.
-                known.labels.extend(labels);
-                Volume { options, ..known }
+                existing.labels.extend(labels);
+                Volume { options, ..existing }
             }
             None => Volume {
                 name: name.to_owned(),
@@ -230,7 +233,7 @@ impl VolumeStore {
         };
         self.write(&volume).map_err(EngineError::io(format!("make volume {name}")))?;
         if is_new {
-            self.tell(VolumeAction::Create, name);
+            self.emit(VolumeAction::Create, name);
         }
         Ok(volume)
     }
@@ -244,41 +247,41 @@ impl VolumeStore {
 
     /// Mounts the volume's content if necessary, and returns its source. The caller must have acquired the volume. Blocks, for a
     /// network file system until its server answers or the kernel gives up.
-    pub(crate) fn content(&self, volume: &Volume) -> Result<Content, EngineError> {
-        let failed = |reason| EngineError::VolumeMount { volume: volume.name.clone(), reason };
-        let own = Content {
+    pub(crate) fn mount_source(&self, volume: &Volume) -> Result<MountSource, EngineError> {
+        let mount_error = |reason| EngineError::VolumeMount { volume: volume.name.clone(), reason };
+        let local = MountSource {
             path: volume.mountpoint.clone(),
             read_only: false,
             recursive: false,
             flags: libc::MOUNT_ATTR_NODEV,
         };
-        match Device::of(&volume.options).map_err(failed)? {
-            None => Ok(own),
+        match Device::parse(&volume.options).map_err(mount_error)? {
+            None => Ok(local),
             Some(Device::Path { path, read_only, recursive, flags }) => {
                 if path.exists() {
-                    Ok(Content { path, read_only, recursive, flags })
+                    Ok(MountSource { path, read_only, recursive, flags })
                 } else {
-                    Err(failed(format!("{} does not exist on this node", path.display())))
+                    Err(mount_error(format!("{} does not exist on this node", path.display())))
                 }
             }
             Some(device) => {
-                let lock = self.lock_of(&volume.name);
+                let lock = self.volume_lock(&volume.name);
                 let _guard = lock.lock();
                 let context = || EngineError::io(format!("mount volume {}", volume.name));
                 if !device::is_mounted(&volume.mountpoint).map_err(context())? {
-                    device::mount_on(&volume.mountpoint, &device).map_err(failed)?;
+                    device::mount_on(&volume.mountpoint, &device).map_err(mount_error)?;
                 }
-                Ok(own)
+                Ok(local)
             }
         }
     }
 
     /// The lock of this volume.
-    fn lock_of(&self, name: &str) -> Arc<Mutex<()>> {
-        let mut changing = self.changing.lock();
+    fn volume_lock(&self, name: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.locks.lock();
         // Unused locks are dropped and created again when needed.
-        changing.retain(|_, lock| Arc::strong_count(lock) > 1);
-        changing.entry(name.to_owned()).or_default().clone()
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        locks.entry(name.to_owned()).or_default().clone()
     }
 
     pub(crate) fn load(&self, name: &str) -> Result<Volume, EngineError> {
@@ -296,26 +299,26 @@ impl VolumeStore {
 
     /// Removes a container from the users of all volumes, and unmounts volumes that have no users any more.
     pub(crate) async fn release(&self, container: &str) {
-        let mut left = Vec::new();
+        let mut unused = Vec::new();
         self.users.lock().retain(|name, users| {
             if users.remove(container) && users.is_empty() {
-                left.push(name.clone());
+                unused.push(name.clone());
             }
             !users.is_empty()
         });
-        if left.is_empty() {
+        if unused.is_empty() {
             return;
         }
         let store = self.clone();
-        let unmounted =
-            blocking(move || left.iter().try_for_each(|name| store.unmount_unused(name)));
-        if let Err(error) = unmounted.await {
+        let unmount =
+            blocking(move || unused.iter().try_for_each(|name| store.unmount_unused(name)));
+        if let Err(error) = unmount.await {
             tracing::warn!(container, %error, "could not unmount an unused volume");
         }
     }
 
     fn unmount_unused(&self, name: &str) -> Result<(), EngineError> {
-        let lock = self.lock_of(name);
+        let lock = self.volume_lock(name);
         let _guard = lock.lock();
         // Another container may have acquired the volume meanwhile.
         if !self.users(name).is_empty() {
@@ -329,14 +332,15 @@ impl VolumeStore {
 /// Finishes removals that a crash interrupted. A thread does this, because it may take long.
 fn finish_removals(root: &Path) -> std::io::Result<()> {
     let entries = fs::read_dir(root)?.collect::<Result<Vec<_>, _>>()?;
-    let is_trash =
-        |entry: &fs::DirEntry| entry.file_name().as_encoded_bytes().starts_with(TRASH.as_bytes());
-    let folders: Vec<PathBuf> = entries.iter().filter(|e| is_trash(e)).map(|e| e.path()).collect();
-    if folders.is_empty() {
+    let is_trash = |entry: &fs::DirEntry| {
+        entry.file_name().as_encoded_bytes().starts_with(TRASH_PREFIX.as_bytes())
+    };
+    let dirs: Vec<PathBuf> = entries.iter().filter(|e| is_trash(e)).map(|e| e.path()).collect();
+    if dirs.is_empty() {
         return Ok(());
     }
     std::thread::Builder::new().name("removals".to_owned()).spawn(move || {
-        for trash in folders {
+        for trash in dirs {
             if let Err(error) = removal::remove(&trash) {
                 tracing::warn!(%error, "could not remove {}", trash.display());
             }
@@ -347,10 +351,10 @@ fn finish_removals(root: &Path) -> std::io::Result<()> {
 
 /// Fails if this cannot be the name of a volume.
 pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
-    let mut letters = name.chars();
-    let first = letters.next().is_some_and(|c| c.is_ascii_alphanumeric());
-    let rest = letters.all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
-    if first && rest && name.len() <= MAX_NAME {
+    let mut chars = name.chars();
+    let first = chars.next().is_some_and(|c| c.is_ascii_alphanumeric());
+    let rest = chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
+    if first && rest && name.len() <= MAX_NAME_LEN {
         return Ok(());
     }
     let reason = "names are [a-zA-Z0-9][a-zA-Z0-9_.-]*, at most 255 long".to_owned();
@@ -358,9 +362,9 @@ pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
+    f: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
-    tokio::task::spawn_blocking(work)
+    tokio::task::spawn_blocking(f)
         .await
         .unwrap_or_else(|e| Err(EngineError::io("volume work")(std::io::Error::other(e))))
 }
@@ -372,11 +376,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_volume_in_use_is_not_removed() {
+    async fn rejects_removal_of_volume_in_use() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
-        let made = store.create("data", "local", BTreeMap::new(), BTreeMap::new()).await.unwrap();
-        assert!(made.mountpoint.is_dir());
+        let volume = store.create("data", "local", BTreeMap::new(), BTreeMap::new()).await.unwrap();
+        assert!(volume.mountpoint.is_dir());
         store.acquire("data", "c1");
         let error = store.remove("data").await.unwrap_err();
         assert_eq!(error.to_string(), "volume data is in use by container c1");
@@ -386,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_and_drivers_that_do_not_exist_are_refused() {
+    async fn rejects_invalid_names_drivers_and_options() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
         let none = BTreeMap::new;
@@ -398,70 +402,72 @@ mod tests {
         assert_eq!(error.to_string(), "no such volume: x");
     }
     #[test]
-    fn a_container_that_comes_while_a_volume_is_removed_has_one() {
+    fn acquire_during_removal_gets_usable_volume() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
-        let make = || store.make("data", BTreeMap::new(), BTreeMap::new(), false).unwrap();
+        let create = || store.ensure("data", BTreeMap::new(), BTreeMap::new(), false).unwrap();
         for _ in 0..50 {
-            let place = make().mountpoint;
-            (0..50).for_each(|number: i32| fs::write(place.join(number.to_string()), "").unwrap());
+            let mountpoint = create().mountpoint;
+            (0..50).for_each(|number: i32| {
+                fs::write(mountpoint.join(number.to_string()), "").unwrap()
+            });
             thread::scope(|scope| {
-                scope.spawn(|| match store.discard("data") {
+                scope.spawn(|| match store.remove_blocking("data") {
                     Ok(()) | Err(EngineError::VolumeInUse { .. }) => {}
                     Err(error) => panic!("{error}"),
                 });
                 store.acquire("data", "c1");
-                fs::write(make().mountpoint.join("new"), "").unwrap();
+                fs::write(create().mountpoint.join("new"), "").unwrap();
             });
-            assert!(place.join("new").exists());
+            assert!(mountpoint.join("new").exists());
             store.users.lock().clear();
         }
-        store.discard("data").unwrap();
+        store.remove_blocking("data").unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn damaged_metadata_costs_neither_a_volume_nor_its_content() {
+    fn corrupt_record_preserves_volume_data() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
         let labels = || [("a".to_owned(), "b".to_owned())].into();
-        type Damage = fn(&Path);
-        let damages: [(&str, Damage); 4] = [
+        type Corruption = fn(&Path);
+        let cases: [(&str, Corruption); 4] = [
             ("empty", |file| fs::write(file, "").unwrap()),
             ("truncated", |file| fs::write(file, r#"{"name":"tr"#).unwrap()),
             ("missing", |file| fs::remove_file(file).unwrap()),
             ("sound", |_| ()),
         ];
-        for (name, damage) in damages {
-            let volume = store.make(name, labels(), BTreeMap::new(), false).unwrap();
+        for (name, corrupt) in cases {
+            let volume = store.ensure(name, labels(), BTreeMap::new(), false).unwrap();
             fs::write(volume.mountpoint.join("file"), "kept").unwrap();
-            damage(&dir.path().join(name).join("volume.json"));
+            corrupt(&dir.path().join(name).join("volume.json"));
         }
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
-        for (name, _) in damages {
-            let volume = store.make(name, labels(), BTreeMap::new(), false).unwrap();
+        for (name, _) in cases {
+            let volume = store.ensure(name, labels(), BTreeMap::new(), false).unwrap();
             assert_eq!(fs::read_to_string(volume.mountpoint.join("file")).unwrap(), "kept");
             assert_eq!(volume.labels.is_empty(), name != "sound");
-            store.discard(name).unwrap();
+            store.remove_blocking(name).unwrap();
         }
     }
 
     #[test]
-    fn a_power_cut_at_any_write_costs_no_volume_its_labels_or_content() {
+    fn power_loss_preserves_labels_and_data() {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
         let labels: BTreeMap<_, _> = [("a".to_owned(), "b".to_owned())].into();
-        let make = |store: &VolumeStore, name: &str| {
-            store.make(name, labels.clone(), BTreeMap::new(), false).unwrap()
+        let create = |store: &VolumeStore, name: &str| {
+            store.ensure(name, labels.clone(), BTreeMap::new(), false).unwrap()
         };
-        fs::write(make(&store, "old").mountpoint.join("file"), "kept").unwrap();
-        let cuts = swarm_room::PowerCuts::record(&store.root, copies.path());
-        make(&store, "new");
-        let copies = cuts.end().unwrap();
+        fs::write(create(&store, "old").mountpoint.join("file"), "kept").unwrap();
+        let cuts = swarm_disk::PowerCutRecorder::record(&store.root, copies.path());
+        create(&store, "new");
+        let copies = cuts.finish().unwrap();
         assert!(copies.len() >= 4, "{copies:?}");
         for copy in copies {
             let store = VolumeStore::open(copy).unwrap();
-            assert_eq!(make(&store, "new").labels, labels);
+            assert_eq!(create(&store, "new").labels, labels);
             let old = store.load("old").unwrap();
             assert_eq!(old.labels, labels);
             assert_eq!(fs::read_to_string(old.mountpoint.join("file")).unwrap(), "kept");
@@ -469,16 +475,16 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_without_content_is_made_anew_when_its_metadata_is_lost() {
+    fn recreates_empty_volume_after_record_loss() {
         let dir = tempfile::tempdir().unwrap();
         let options = || {
             let options = [("type", "tmpfs"), ("device", "tmpfs")];
             options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
         };
-        let make = |store: &VolumeStore| store.make("fast", BTreeMap::new(), options(), false);
-        make(&VolumeStore::open(dir.path().to_owned()).unwrap()).unwrap();
+        let create = |store: &VolumeStore| store.ensure("fast", BTreeMap::new(), options(), false);
+        create(&VolumeStore::open(dir.path().to_owned()).unwrap()).unwrap();
         fs::write(dir.path().join("fast/volume.json"), "").unwrap();
         let store = VolumeStore::open(dir.path().to_owned()).unwrap();
-        assert_eq!(make(&store).unwrap().options, options());
+        assert_eq!(create(&store).unwrap().options, options());
     }
 }

@@ -56,7 +56,7 @@ pub enum FileAction {
     Export,
     /// Reads an archive, and unpacks it in a folder. The container's root owns the files, unless the archive's owners are kept.
     Unpack {
-        folder: PathBuf,
+        dir: PathBuf,
         #[serde(default)]
         keep_owners: bool,
     },
@@ -79,7 +79,7 @@ pub struct FileInfo {
     /// Where a link leads.
     pub link: String,
     /// Whether it is a folder, or a link to one.
-    pub is_folder: bool,
+    pub is_dir: bool,
 }
 
 /// A command to run. The container's values are used for missing fields.
@@ -98,9 +98,9 @@ pub struct Command {
 
 impl Command {
     /// Whether a part of it has a zero byte, which no program can be given.
-    pub fn has_zero_byte(&self) -> bool {
-        let others = self.workdir.iter().chain(&self.user);
-        self.args.iter().chain(&self.env).chain(others).any(|text| text.contains('\0'))
+    pub fn contains_nul(&self) -> bool {
+        let optional = self.workdir.iter().chain(&self.user);
+        self.args.iter().chain(&self.env).chain(optional).any(|text| text.contains('\0'))
     }
 }
 

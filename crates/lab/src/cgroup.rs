@@ -11,22 +11,22 @@ use crate::error::LabError;
 use crate::process::wait_until;
 
 /// Where hierarchies are mounted.
-const MOUNT: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// The parent of all labs' cgroups in every hierarchy.
 pub(crate) const PARENT: &str = "swarm-lab";
 
 /// How long a cgroup may be busy after its last process was killed.
-const REMOVAL: Duration = Duration::from_secs(5);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes the cgroup with this relative path, and returns the file by which a process joins it. None if cgroups are not mounted
 /// or not writable: containers do not work then either.
-pub(crate) fn join_file(path: &str) -> Option<PathBuf> {
-    let folder = tracking_root()?.join(path);
-    match std::fs::create_dir_all(&folder) {
-        Ok(()) => Some(folder.join("cgroup.procs")),
+pub(crate) fn create(path: &str) -> Option<PathBuf> {
+    let dir = tracking_root()?.join(path);
+    match std::fs::create_dir_all(&dir) {
+        Ok(()) => Some(dir.join("cgroup.procs")),
         Err(error) => {
-            tracing::debug!(folder = %folder.display(), %error, "the lab has no cgroup");
+            tracing::debug!(dir = %dir.display(), %error, "the lab has no cgroup");
             None
         }
     }
@@ -34,7 +34,7 @@ pub(crate) fn join_file(path: &str) -> Option<PathBuf> {
 
 /// The unified hierarchy, if there is one. Processes do not leave it by accident.
 fn tracking_root() -> Option<PathBuf> {
-    let mount = Path::new(MOUNT);
+    let mount = Path::new(CGROUP_ROOT);
     if mount.join("cgroup.controllers").exists() {
         return Some(mount.to_owned());
     }
@@ -49,16 +49,16 @@ fn tracking_root() -> Option<PathBuf> {
 pub(crate) fn remove(path: &str) -> Vec<String> {
     let mut failures = Vec::new();
     for root in hierarchies() {
-        let folder = root.join(path);
-        if !folder.exists() {
+        let dir = root.join(path);
+        if !dir.exists() {
             continue;
         }
-        let mut last = Ok(());
-        let gone = wait_until(REMOVAL, || {
-            last = remove_tree(&folder);
-            last.is_ok()
+        let mut last_result = Ok(());
+        let removed = wait_until(REMOVAL_TIMEOUT, || {
+            last_result = remove_tree(&dir);
+            last_result.is_ok()
         });
-        if !gone && let Err(error) = last {
+        if !removed && let Err(error) = last_result {
             failures.push(error.to_string());
         }
         // This fails if there are other labs.
@@ -68,32 +68,32 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
 }
 
 fn hierarchies() -> Vec<PathBuf> {
-    let mount = PathBuf::from(MOUNT);
+    let mount = PathBuf::from(CGROUP_ROOT);
     let inner = std::fs::read_dir(&mount).into_iter().flatten().flatten().map(|e| e.path());
     let mut roots: Vec<_> = inner.filter(|path| path.join("cgroup.procs").exists()).collect();
     roots.push(mount);
     roots
 }
 
-fn end_members(folder: &Path) {
-    let members = std::fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+fn kill_members(dir: &Path) {
+    let members = std::fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
     for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 0) {
         // This fails if the process has just ended.
         let _ = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
 }
 
-fn remove_tree(folder: &Path) -> Result<(), LabError> {
-    let entries = std::fs::read_dir(folder).map_err(LabError::on_path("read", folder))?;
+fn remove_tree(dir: &Path) -> Result<(), LabError> {
+    let entries = std::fs::read_dir(dir).map_err(LabError::on_path("read", dir))?;
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&entry.path())?;
         }
     }
-    end_members(folder);
-    match std::fs::remove_dir(folder) {
+    kill_members(dir);
+    match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(LabError::on_path("remove the cgroup", folder)(error))
+            Err(LabError::on_path("remove the cgroup", dir)(error))
         }
         _ => Ok(()),
     }
@@ -106,16 +106,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_still_in_a_cgroup_ends_with_it() {
+    fn remove_kills_remaining_processes() {
         let path = format!("{PARENT}/test-{}", std::process::id());
-        let Some(join) = join_file(&path) else {
+        let Some(procs_file) = create(&path) else {
             println!("skipped: cgroups are not writable here");
             return;
         };
-        let mut late = Command::new("sleep").arg("60").spawn().unwrap();
-        std::fs::write(join, late.id().to_string()).unwrap();
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        std::fs::write(procs_file, child.id().to_string()).unwrap();
         assert_eq!(remove(&path), Vec::<String>::new());
-        assert!(!late.wait().unwrap().success());
+        assert!(!child.wait().unwrap().success());
         assert!(hierarchies().iter().all(|root| !root.join(&path).exists()));
     }
 }

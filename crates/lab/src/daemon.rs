@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use crate::cgroup;
 use crate::error::LabError;
 use crate::host;
-use crate::layout::{Layout, MAX_SOCKET, RUN_INSIDE, SOCKET};
+use crate::layout::{HOST_RUN_DIR, Layout, MAX_SOCKET_PATH, SOCKET};
 use crate::process::{self, wait_until};
 use crate::record::{HostRecord, Record};
 use crate::tool::spawn_error;
@@ -22,9 +22,9 @@ use crate::tool::spawn_error;
 const PORT: u16 = 2377;
 
 /// How long a daemon may take to start, to end after SIGTERM, and to end after SIGKILL.
-const START: Duration = Duration::from_secs(10);
-const STOP: Duration = Duration::from_secs(60);
-const KILL: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lines of the log that an error shows.
 const TAIL_LINES: usize = 8;
@@ -33,14 +33,14 @@ const TAIL_LINES: usize = 8;
 const TAIL_BYTES: usize = 8192;
 
 /// A shell script that joins the cgroup, if there is one, writes its process id to a file and becomes the daemon.
-const BECOME: &str = r#"[ -z "$1" ] || echo $$ > "$1"
+const LAUNCH_SCRIPT: &str = r#"[ -z "$1" ] || echo $$ > "$1"
 echo $$ > "$2.new" && mv "$2.new" "$2"
 shift 2
 exec "$@"
 "#;
 
 /// Refuses a daemon that cannot be executed, or whose socket could not be reached.
-pub(crate) fn check(record: &Record, layout: &Layout) -> Result<(), LabError> {
+pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError> {
     let path = &record.swarmd;
     let usable =
         fs::metadata(path).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
@@ -53,9 +53,9 @@ pub(crate) fn check(record: &Record, layout: &Layout) -> Result<(), LabError> {
     for host in &record.hosts {
         let socket = layout.socket(&host.name);
         let length = socket.as_os_str().len();
-        if length > MAX_SOCKET {
+        if length > MAX_SOCKET_PATH {
             return Err(LabError::Invalid(format!(
-                "the path of the control socket {} has {length} bytes, at most {MAX_SOCKET} work: \
+                "the path of the control socket {} has {length} bytes, at most {MAX_SOCKET_PATH} work: \
                  choose a shorter folder or name for the lab",
                 socket.display()
             )));
@@ -65,12 +65,12 @@ pub(crate) fn check(record: &Record, layout: &Layout) -> Result<(), LabError> {
 }
 
 /// The running daemon's process id.
-pub(crate) fn running(layout: &Layout, host: &str) -> Option<i32> {
+pub(crate) fn running_pid(layout: &Layout, host: &str) -> Option<i32> {
     let pid = fs::read_to_string(layout.pid_file(host)).ok()?.trim().parse().ok()?;
     let pin = layout.pin(host, "mount");
-    let is_ours = process::namespace_of(pid, "mnt")
+    let in_host_namespace = process::namespace_inode(pid, "mnt")
         .is_some_and(|inode| crate::mounts::is_pin(&pin) && process::inode(&pin) == Some(inode));
-    (is_ours && process::is_alive(pid)).then_some(pid)
+    (in_host_namespace && process::is_alive(pid)).then_some(pid)
 }
 
 /// Starts the daemon, which must not run yet. Returns its process id as soon as it has one. The daemon may still fail: see
@@ -78,49 +78,49 @@ pub(crate) fn running(layout: &Layout, host: &str) -> Option<i32> {
 pub(crate) fn start(layout: &Layout, record: &Record, host: &HostRecord) -> Result<i32, LabError> {
     let name = host.name.as_str();
     let (log_path, pid_file) = (layout.log(name), layout.pid_file(name));
-    remove_if_there(&pid_file)?;
-    remove_if_there(&layout.socket(name))?;
+    remove_if_exists(&pid_file)?;
+    remove_if_exists(&layout.socket(name))?;
     let log = open_log(&log_path)?;
-    let errors = log.try_clone().map_err(LabError::on_path("open", &log_path))?;
-    let join = cgroup::join_file(&format!("{}/daemon", layout.host_cgroup(name)));
+    let stderr = log.try_clone().map_err(LabError::on_path("open", &log_path))?;
+    let procs_file = cgroup::create(&format!("{}/daemon", layout.host_cgroup(name)));
     let mut command = host::enter(layout, name);
     command
-        .args(["setsid", "--fork", "sh", "-c", BECOME, "swarmd"])
-        .arg(join.unwrap_or_default())
+        .args(["setsid", "--fork", "sh", "-c", LAUNCH_SCRIPT, "swarmd"])
+        .arg(procs_file.unwrap_or_default())
         .arg(&pid_file)
         .arg(&record.swarmd)
-        .args(arguments(layout, host))
+        .args(daemon_args(layout, host))
         .args(&record.arguments)
         .env_remove("SWARM_HOST")
         .stdin(Stdio::null())
         .stdout(log)
-        .stderr(errors);
+        .stderr(stderr);
     let status = command.status().map_err(|error| spawn_error(&command, error))?;
     let mut pid = None;
-    let there = status.success()
-        && wait_until(START, || {
+    let started = status.success()
+        && wait_until(START_TIMEOUT, || {
             pid = fs::read_to_string(&pid_file).ok().and_then(|text| text.trim().parse().ok());
             pid.is_some()
         });
     match pid {
-        Some(pid) if there => Ok(pid),
-        _ => Err(died(layout, name)),
+        Some(pid) if started => Ok(pid),
+        _ => Err(exit_error(layout, name)),
     }
 }
 
-fn arguments(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
-    let mut words: Vec<std::ffi::OsString> =
+fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
+    let mut args: Vec<std::ffi::OsString> =
         vec!["--state-dir".into(), layout.state(&host.name).into()];
-    let rest = [
-        ("--run-dir", RUN_INSIDE.to_owned()),
+    let options = [
+        ("--run-dir", HOST_RUN_DIR.to_owned()),
         ("--listen-addr", format!("{}:{PORT}", host.address)),
         ("--advertise-addr", host.address.to_string()),
-        ("--host", format!("unix://{RUN_INSIDE}/{SOCKET}")),
+        ("--host", format!("unix://{HOST_RUN_DIR}/{SOCKET}")),
         ("--hostname", host.name.clone()),
         ("--cgroup-parent", layout.host_cgroup(&host.name)),
     ];
-    words.extend(rest.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
-    words
+    args.extend(options.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
+    args
 }
 
 /// Waits until the daemon accepts connections on its control socket.
@@ -129,48 +129,48 @@ pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Resu
     let (mut ready, mut dead) = (false, false);
     wait_until(timeout, || {
         ready = UnixStream::connect(&socket).is_ok();
-        dead = !ready && running(layout, host).is_none();
+        dead = !ready && running_pid(layout, host).is_none();
         ready || dead
     });
     match (ready, dead) {
         (true, _) => Ok(()),
-        (false, true) => Err(died(layout, host)),
+        (false, true) => Err(exit_error(layout, host)),
         (false, false) => Err(LabError::Timeout {
-            what: format!("swarmd of host {host} did not open {}", socket.display()),
+            description: format!("swarmd of host {host} did not open {}", socket.display()),
             seconds: timeout.as_secs(),
         }),
     }
 }
 
 /// Sends the daemon a signal, if it runs, and waits until it has ended.
-pub(crate) fn end(layout: &Layout, host: &str, signal: Signal) -> Result<(), LabError> {
-    let Some(pid) = running(layout, host) else { return Ok(()) };
-    let timeout = if signal == Signal::SIGKILL { KILL } else { STOP };
-    process::send(pid, signal);
+pub(crate) fn terminate(layout: &Layout, host: &str, signal: Signal) -> Result<(), LabError> {
+    let Some(pid) = running_pid(layout, host) else { return Ok(()) };
+    let timeout = if signal == Signal::SIGKILL { KILL_TIMEOUT } else { STOP_TIMEOUT };
+    process::send_signal(pid, signal);
     if wait_until(timeout, || !process::is_alive(pid)) {
-        return remove_if_there(&layout.pid_file(host));
+        return remove_if_exists(&layout.pid_file(host));
     }
     Err(LabError::Timeout {
-        what: format!("swarmd of host {host} (pid {pid}) did not end after {signal}"),
+        description: format!("swarmd of host {host} (pid {pid}) did not end after {signal}"),
         seconds: timeout.as_secs(),
     })
 }
 
-fn died(layout: &Layout, host: &str) -> LabError {
+fn exit_error(layout: &Layout, host: &str) -> LabError {
     let log = layout.log(host);
     let bytes = fs::read(&log).unwrap_or_default();
-    let end = &bytes[bytes.len().saturating_sub(TAIL_BYTES)..];
-    let text = String::from_utf8_lossy(end);
+    let tail_bytes = &bytes[bytes.len().saturating_sub(TAIL_BYTES)..];
+    let text = String::from_utf8_lossy(tail_bytes);
     let lines: Vec<_> = text.lines().collect();
     let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
-    LabError::Died { host: host.to_owned(), log, tail }
+    LabError::DaemonExited { host: host.to_owned(), log, tail }
 }
 
 fn open_log(path: &Path) -> Result<File, LabError> {
     OpenOptions::new().create(true).append(true).open(path).map_err(LabError::on_path("open", path))
 }
 
-fn remove_if_there(path: &Path) -> Result<(), LabError> {
+fn remove_if_exists(path: &Path) -> Result<(), LabError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(LabError::on_path("remove", path)(error))

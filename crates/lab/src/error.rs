@@ -12,8 +12,8 @@ pub enum LabError {
     #[error("there is no lab named {0:?}")]
     NoSuchLab(String),
     /// The lab has no such host.
-    #[error("lab {lab:?} has no host {host:?} (its hosts: {known})")]
-    NoSuchHost { lab: String, host: String, known: String },
+    #[error("lab {lab:?} has no host {host:?} (its hosts: {available})")]
+    NoSuchHost { lab: String, host: String, available: String },
     /// A folder that is not a lab's, or a damaged record. `down` still removes it.
     #[error("the record of the lab in {} cannot be read: {reason}", path.display())]
     Record { path: PathBuf, reason: String },
@@ -21,8 +21,8 @@ pub enum LabError {
     #[error("a lab needs root: it makes namespaces, links and mounts")]
     NotRoot,
     /// A program of the operating system is missing.
-    #[error("the program {program:?} is missing: install the package {package}")]
-    MissingTool { program: String, package: &'static str },
+    #[error("the program {executable:?} is missing: install the package {package}")]
+    MissingTool { executable: String, package: &'static str },
     /// A program of the operating system failed.
     #[error("{command} failed: {message}")]
     Tool { command: String, message: String },
@@ -31,13 +31,13 @@ pub enum LabError {
     System { action: String, source: std::io::Error },
     /// `swarmd` is not running where it has to be.
     #[error("swarmd of host {host} is not running; its log ({}) ends with:\n{tail}", log.display())]
-    Died { host: String, log: PathBuf, tail: String },
+    DaemonExited { host: String, log: PathBuf, tail: String },
     /// Something took longer than it may.
-    #[error("{what} within {seconds} s")]
-    Timeout { what: String, seconds: u64 },
+    #[error("{description} within {seconds} s")]
+    Timeout { description: String, seconds: u64 },
     /// The lab could only be taken down in part; repeating it is safe.
-    #[error("parts of lab {lab:?} are still there:\n{}", remains.join("\n"))]
-    Remains { lab: String, remains: Vec<String> },
+    #[error("parts of lab {lab:?} are still there:\n{}", failures.join("\n"))]
+    PartialRemoval { lab: String, failures: Vec<String> },
 }
 
 impl LabError {

@@ -13,18 +13,18 @@ use std::time::Duration;
 use nix::mount::{MntFlags, umount2};
 
 use crate::error::LabError;
-use crate::layout::{KINDS, Layout, RUN_INSIDE};
+use crate::layout::{HOST_RUN_DIR, Layout, NAMESPACES};
 use crate::mounts::is_pin;
-use crate::process::{Marks, kill_marked};
+use crate::process::{ProcessFilter, kill_matching};
 use crate::record::HostRecord;
 use crate::tool::run;
 
 /// How long killed processes of an incomplete host may take to end.
-const REMOVAL: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A shell script that sets up a host from inside of its namespaces. It unmounts copies of the pins of other hosts, which would
 /// keep their namespaces alive. With `-n`, `mount` writes no files to the machine's `/run`.
-const SET_UP: &str = r#"set -e
+const SETUP_SCRIPT: &str = r#"set -e
 mount -n -t tmpfs -o mode=755 lab-run /run
 umount -n -l -a -t nsfs 2>/dev/null || true
 mkdir -p /run/lock "$3"
@@ -40,60 +40,61 @@ const RESOLV_CONF: &str = "# a lab's host has no name server\n";
 
 /// Whether the host's namespaces exist and are set up.
 pub(crate) fn is_up(layout: &Layout, host: &str) -> bool {
-    KINDS.iter().all(|kind| is_pin(&layout.pin(host, kind))) && layout.ready_mark(host).exists()
+    NAMESPACES.iter().all(|kind| is_pin(&layout.pin(host, kind)))
+        && layout.ready_marker(host).exists()
 }
 
 /// Writes the host's own files. This is repeated when hosts are added, for their names.
 pub(crate) fn write_files(
     layout: &Layout,
     host: &HostRecord,
-    all: &[HostRecord],
+    hosts: &[HostRecord],
 ) -> Result<(), LabError> {
     let name = host.name.as_str();
     let etc = layout.etc(name);
-    for folder in [&layout.state(name), &layout.run(name), &etc] {
-        fs::create_dir_all(folder).map_err(LabError::on_path("create", folder))?;
+    for dir in [&layout.state(name), &layout.run(name), &etc] {
+        fs::create_dir_all(dir).map_err(LabError::on_path("create", dir))?;
     }
     let files = [
-        ("hosts", Layout::hosts_file(all)),
+        ("hosts", Layout::hosts_file(hosts)),
         ("hostname", format!("{name}\n")),
         ("resolv.conf", RESOLV_CONF.to_owned()),
     ];
-    for (file, text) in files {
+    for (file, contents) in files {
         let path = etc.join(file);
-        fs::write(&path, text).map_err(LabError::on_path("write", &path))?;
+        fs::write(&path, contents).map_err(LabError::on_path("write", &path))?;
     }
     Ok(())
 }
 
 /// Makes and sets up the host's namespaces. Removes those of an incomplete attempt first.
 pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
-    clear(layout, host)?;
+    cleanup(layout, host)?;
     let mut unshare = Command::new("unshare");
-    for kind in KINDS {
+    for kind in NAMESPACES {
         let pin = layout.pin(host, kind);
         File::create(&pin).map_err(LabError::on_path("create", &pin))?;
         unshare.arg(pin_argument(layout, host, kind));
     }
     run(unshare.args(["--propagation", "slave", "true"]), "")?;
-    let mut set_up = enter(layout, host);
-    set_up.args(["sh", "-c", SET_UP, "set-up", host]).arg(layout.host(host)).arg(RUN_INSIDE);
-    run(&mut set_up, "").map(drop)
+    let mut setup = enter(layout, host);
+    setup.args(["sh", "-c", SETUP_SCRIPT, "set-up", host]).arg(layout.host(host)).arg(HOST_RUN_DIR);
+    run(&mut setup, "").map(drop)
 }
 
 /// Notes that the host is complete.
 pub(crate) fn mark_ready(layout: &Layout, host: &str) -> Result<(), LabError> {
-    let mark = layout.ready_mark(host);
-    File::create(&mark).map(drop).map_err(LabError::on_path("create", &mark))
+    let marker = layout.ready_marker(host);
+    File::create(&marker).map(drop).map_err(LabError::on_path("create", &marker))
 }
 
-fn clear(layout: &Layout, host: &str) -> Result<(), LabError> {
-    let mark = layout.ready_mark(host);
-    if mark.exists() {
-        fs::remove_file(&mark).map_err(LabError::on_path("remove", &mark))?;
+fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
+    let marker = layout.ready_marker(host);
+    if marker.exists() {
+        fs::remove_file(&marker).map_err(LabError::on_path("remove", &marker))?;
     }
-    let pins = KINDS.map(|kind| layout.pin(host, kind));
-    kill_marked(&Marks::new(&layout.host_cgroup(host), &pins), REMOVAL);
+    let pins = NAMESPACES.map(|kind| layout.pin(host, kind));
+    kill_matching(&ProcessFilter::new(&layout.host_cgroup(host), &pins), KILL_TIMEOUT);
     for pin in pins.iter().filter(|pin| is_pin(pin)) {
         umount2(pin.as_path(), MntFlags::MNT_DETACH).map_err(LabError::on_path("unmount", pin))?;
     }
@@ -103,7 +104,7 @@ fn clear(layout: &Layout, host: &str) -> Result<(), LabError> {
 /// A command that runs in the namespaces of the host. The program and its arguments must be added.
 pub(crate) fn enter(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
-    command.args(KINDS.map(|kind| pin_argument(layout, host, kind))).arg("--");
+    command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");
     command
 }
 
@@ -114,16 +115,13 @@ fn pin_argument(layout: &Layout, host: &str, kind: &str) -> OsString {
 }
 
 /// Runs `work` on a thread of its own in the network namespace that `pin` holds.
-pub(crate) fn in_network<T: Send>(
-    pin: &Path,
-    work: impl FnOnce() -> T + Send,
-) -> Result<T, LabError> {
+pub(crate) fn in_network<T: Send>(pin: &Path, f: impl FnOnce() -> T + Send) -> Result<T, LabError> {
     let namespace = File::open(pin).map_err(LabError::on_path("open", pin))?;
     std::thread::scope(|scope| {
         let thread = scope.spawn(move || {
             nix::sched::setns(&namespace, nix::sched::CloneFlags::CLONE_NEWNET)
                 .map_err(LabError::on_path("enter", pin))?;
-            Ok(work())
+            Ok(f())
         });
         match thread.join() {
             Ok(result) => result,

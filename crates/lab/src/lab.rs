@@ -13,7 +13,7 @@ use crate::daemon;
 use crate::error::LabError;
 use crate::host;
 use crate::layout::Layout;
-use crate::lock::{self, Held};
+use crate::lock::{self, LockGuard};
 use crate::mounts;
 use crate::network;
 use crate::progress::{Progress, Step};
@@ -62,8 +62,8 @@ impl Lab {
     }
 
     /// The lab's folder with all its files.
-    pub fn folder(&self) -> &Path {
-        &self.layout.folder
+    pub fn dir(&self) -> &Path {
+        &self.layout.dir
     }
 
     /// The network all hosts are in.
@@ -97,7 +97,7 @@ impl Lab {
     }
 
     fn state(&self, host: &str) -> HostState {
-        match daemon::running(&self.layout, host) {
+        match daemon::running_pid(&self.layout, host) {
             Some(pid) => HostState::Running(pid),
             None if host::is_up(&self.layout, host) => HostState::Stopped,
             None => HostState::Down,
@@ -120,22 +120,22 @@ impl Lab {
     }
 
     /// Locks the lab for whoever makes a cluster of its hosts, by `init` and `join`. Other operations are still possible.
-    pub fn hold_forming(&self, progress: Progress<'_>) -> Result<Held, LabError> {
-        let path = self.layout.folder.join("forming.lock");
+    pub fn lock_formation(&self, progress: Progress<'_>) -> Result<LockGuard, LabError> {
+        let path = self.layout.dir.join("forming.lock");
         File::create(&path).map_err(LabError::on_path("create", &path))?;
-        let waiting = || progress(Step::Waiting { lab: self.record.name.clone() });
-        lock::hold(&path, waiting)?.ok_or_else(|| self.gone())
+        let on_wait = || progress(Step::Waiting { lab: self.record.name.clone() });
+        lock::acquire(&path, on_wait)?.ok_or_else(|| self.not_found())
     }
 
     /// Makes missing hosts and starts daemons that do not run, for example after a restart of the machine.
-    pub fn raise(&self, progress: Progress<'_>) -> Result<(), LabError> {
-        let _held = self.hold(progress)?;
+    pub fn up(&self, progress: Progress<'_>) -> Result<(), LabError> {
+        let _guard = self.lock(progress)?;
         self.create_missing(progress)
     }
 
     /// Like [`Lab::raise`], for a lab that is locked already.
     pub(crate) fn create_missing(&self, progress: Progress<'_>) -> Result<(), LabError> {
-        daemon::check(&self.record, &self.layout)?;
+        daemon::validate(&self.record, &self.layout)?;
         create_network(&self.layout, &self.record)?;
         let (net, machine) = (self.record.subnet, self.machine_address());
         progress(Step::Network { subnet: net.to_string(), machine: machine.to_string() });
@@ -150,14 +150,14 @@ impl Lab {
         }
         network::wait_forwarding(&self.layout)?;
         for host in &self.record.hosts {
-            let pid = self.start_held(host)?;
+            let pid = self.start_locked(host)?;
             progress(Step::Started { host: host.name.clone(), pid });
         }
         Ok(())
     }
 
-    fn start_held(&self, host: &HostRecord) -> Result<i32, LabError> {
-        match daemon::running(&self.layout, &host.name) {
+    fn start_locked(&self, host: &HostRecord) -> Result<i32, LabError> {
+        match daemon::running_pid(&self.layout, &host.name) {
             Some(pid) => Ok(pid),
             None => daemon::start(&self.layout, &self.record, host),
         }
@@ -165,20 +165,20 @@ impl Lab {
 
     /// Starts a host's daemon, unless it runs. Returns its process id.
     pub fn start(&self, host: &str) -> Result<i32, LabError> {
-        let (record, _held) = self.begin(host)?;
-        self.start_held(record)
+        let (record, _guard) = self.lock_host(host)?;
+        self.start_locked(record)
     }
 
     /// Ends a host's daemon with SIGTERM and waits until it is gone. Containers stay.
     pub fn stop(&self, host: &str) -> Result<(), LabError> {
-        let (record, _held) = self.begin(host)?;
-        daemon::end(&self.layout, &record.name, Signal::SIGTERM)
+        let (record, _guard) = self.lock_host(host)?;
+        daemon::terminate(&self.layout, &record.name, Signal::SIGTERM)
     }
 
     /// Ends a host's daemon with SIGKILL, and nothing else on it.
     pub fn kill(&self, host: &str) -> Result<(), LabError> {
-        let (record, _held) = self.begin(host)?;
-        daemon::end(&self.layout, &record.name, Signal::SIGKILL)
+        let (record, _guard) = self.lock_host(host)?;
+        daemon::terminate(&self.layout, &record.name, Signal::SIGKILL)
     }
 
     /// Waits until a host's daemon accepts connections on its control socket.
@@ -187,71 +187,71 @@ impl Lab {
     }
 
     /// Gives a host another address in the lab's network. Its daemon uses the new address after its next start.
-    pub fn readdress(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
-        let held = self.begin(host)?.1;
+    pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
+        let guard = self.lock_host(host)?.1;
         let net = self.record.subnet;
         let hosts = subnet::hosts(&net);
         let owner = self.record.hosts.iter().find(|other| other.address == address);
         if let Some(owner) = owner {
-            let text = format!("{address} is the address of host {}", owner.name);
-            return Err(LabError::Invalid(text));
+            let message = format!("{address} is the address of host {}", owner.name);
+            return Err(LabError::Invalid(message));
         }
         if !hosts.contains(&address) {
-            let text = format!(
+            let message = format!(
                 "{address} is no address for a host: want {} to {}",
                 hosts.start(),
                 hosts.end()
             );
-            return Err(LabError::Invalid(text));
+            return Err(LabError::Invalid(message));
         }
         let mut record = self.record.clone();
-        for moved in record.hosts.iter_mut().filter(|h| h.name == host) {
-            network::readdress(&self.layout, moved, address, &net)?;
-            moved.address = address;
+        for entry in record.hosts.iter_mut().filter(|h| h.name == host) {
+            network::set_address(&self.layout, entry, address, &net)?;
+            entry.address = address;
         }
-        record.save(&self.layout.folder)?;
+        record.save(&self.layout.dir)?;
         self.record = record;
         for host in &self.record.hosts {
             host::write_files(&self.layout, host, &self.record.hosts)?;
         }
-        drop(held);
+        drop(guard);
         Ok(())
     }
 
     /// Sets a host's link down. Its control socket still works.
     pub fn cut(&self, host: &str) -> Result<(), LabError> {
-        let (record, _held) = self.begin(host)?;
-        network::set_cable(&self.layout, &record.name, false)
+        let (record, _guard) = self.lock_host(host)?;
+        network::set_link_up(&self.layout, &record.name, false)
     }
 
     /// Sets a host's link up again. A partition remains.
     pub fn heal(&self, host: &str) -> Result<(), LabError> {
-        let (record, _held) = self.begin(host)?;
-        network::set_cable(&self.layout, &record.name, true)?;
+        let (record, _guard) = self.lock_host(host)?;
+        network::set_link_up(&self.layout, &record.name, true)?;
         network::wait_forwarding(&self.layout)
     }
 
     /// Partitions the network: only hosts of the same group reach each other. Hosts in no group form another one. This replaces
     /// an earlier partition. The machine itself still reaches every host.
     pub fn partition(&self, groups: &[Vec<String>]) -> Result<(), LabError> {
-        let groups = self.complete(groups)?;
-        let _held = self.begin_network()?;
+        let groups = self.complete_groups(groups)?;
+        let _guard = self.lock_network()?;
         network::set_partition(&self.layout, &groups)
     }
 
-    fn complete(&self, groups: &[Vec<String>]) -> Result<Vec<Vec<String>>, LabError> {
-        let mut named: Vec<&str> = Vec::new();
+    fn complete_groups(&self, groups: &[Vec<String>]) -> Result<Vec<Vec<String>>, LabError> {
+        let mut listed: Vec<&str> = Vec::new();
         for name in groups.iter().flatten() {
             let host = self.record.host(name)?.name.as_str();
-            if named.contains(&host) {
+            if listed.contains(&host) {
                 return Err(LabError::Invalid(format!("host {host} is in the partition twice")));
             }
-            named.push(host);
+            listed.push(host);
         }
         let names = self.record.hosts.iter().map(|host| host.name.clone());
-        let rest: Vec<String> = names.filter(|name| !named.contains(&name.as_str())).collect();
+        let unlisted: Vec<String> = names.filter(|name| !listed.contains(&name.as_str())).collect();
         let mut groups = groups.to_vec();
-        groups.push(rest);
+        groups.push(unlisted);
         groups.retain(|group| !group.is_empty());
         if groups.len() < 2 {
             return Err(LabError::Invalid("a partition needs at least two groups of hosts".into()));
@@ -261,29 +261,29 @@ impl Lab {
 
     /// Ends a partition and puts every cable back.
     pub fn heal_all(&self) -> Result<(), LabError> {
-        let _held = self.begin_network()?;
+        let _guard = self.lock_network()?;
         network::set_partition(&self.layout, &[])?;
         for host in &self.record.hosts {
-            network::set_cable(&self.layout, &host.name, true)?;
+            network::set_link_up(&self.layout, &host.name, true)?;
         }
         network::wait_forwarding(&self.layout)
     }
 
     /// A command that will run `program` inside a host, to be given arguments and streams.
-    pub fn command(&self, host: &str, program: &str) -> Result<Command, LabError> {
+    pub fn command(&self, host: &str, executable: &str) -> Result<Command, LabError> {
         let host = self.record.host(host)?;
         self.require_up(host)?;
         let mut command = host::enter(&self.layout, &host.name);
-        command.arg(program).env("SWARM_HOST", inside_socket());
+        command.arg(executable).env("SWARM_HOST", local_socket_url());
         Ok(command)
     }
 
     /// Runs a command inside a host to its end and returns its output and status.
-    pub fn exec(&self, host: &str, words: &[&str]) -> Result<Output, LabError> {
-        let [program, arguments @ ..] = words else {
+    pub fn exec(&self, host: &str, argv: &[&str]) -> Result<Output, LabError> {
+        let [executable, arguments @ ..] = argv else {
             return Err(LabError::Invalid("there is no command to run".into()));
         };
-        let mut command = self.command(host, program)?;
+        let mut command = self.command(host, executable)?;
         command.args(arguments).output().map_err(|error| spawn_error(&command, error))
     }
 
@@ -292,43 +292,43 @@ impl Lab {
     pub fn in_network<T: Send>(
         &self,
         host: &str,
-        work: impl FnOnce() -> T + Send,
+        f: impl FnOnce() -> T + Send,
     ) -> Result<T, LabError> {
         let host = self.record.host(host)?;
         self.require_up(host)?;
-        host::in_network(&self.layout.pin(&host.name, "net"), work)
+        host::in_network(&self.layout.pin(&host.name, "net"), f)
     }
 
     /// Removes the lab and all it made. Afterwards this handle is of no use.
     pub fn down(&self, progress: Progress<'_>) -> Result<(), LabError> {
-        let _held = self.hold(progress)?;
+        let _guard = self.lock(progress)?;
         removal::remove(&self.layout, &self.record.name, progress)?;
         // This removes the root after the last lab, and fails if there are others.
-        if let Some(root) = self.layout.folder.parent() {
+        if let Some(root) = self.layout.dir.parent() {
             let _ = std::fs::remove_dir(root);
         }
         Ok(())
     }
 
-    fn hold(&self, progress: Progress<'_>) -> Result<Held, LabError> {
-        lock::hold_lab(&self.layout, &self.record.name, progress)?.ok_or_else(|| self.gone())
+    fn lock(&self, progress: Progress<'_>) -> Result<LockGuard, LabError> {
+        lock::lock_lab(&self.layout, &self.record.name, progress)?.ok_or_else(|| self.not_found())
     }
 
-    fn gone(&self) -> LabError {
+    fn not_found(&self) -> LabError {
         LabError::NoSuchLab(self.record.name.clone())
     }
 
-    fn begin(&self, host: &str) -> Result<(&HostRecord, Held), LabError> {
+    fn lock_host(&self, host: &str) -> Result<(&HostRecord, LockGuard), LabError> {
         let record = self.record.host(host)?;
-        let held = self.hold(&|_| ())?;
+        let guard = self.lock(&|_| ())?;
         self.require_up(record)?;
-        Ok((record, held))
+        Ok((record, guard))
     }
 
-    fn begin_network(&self) -> Result<Held, LabError> {
-        let held = self.hold(&|_| ())?;
+    fn lock_network(&self) -> Result<LockGuard, LabError> {
+        let guard = self.lock(&|_| ())?;
         self.record.hosts.iter().try_for_each(|host| self.require_up(host))?;
-        Ok(held)
+        Ok(guard)
     }
 
     fn require_up(&self, host: &HostRecord) -> Result<(), LabError> {
@@ -343,8 +343,8 @@ impl Lab {
 }
 
 /// The value of `SWARM_HOST` on the host itself.
-fn inside_socket() -> String {
-    format!("unix://{}/{}", crate::layout::RUN_INSIDE, crate::layout::SOCKET)
+fn local_socket_url() -> String {
+    format!("unix://{}/{}", crate::layout::HOST_RUN_DIR, crate::layout::SOCKET)
 }
 
 /// Makes the lab's network, as far as it is missing. Fails if the machine has another route to its addresses now, as the
@@ -356,7 +356,7 @@ pub(crate) fn create_network(layout: &Layout, record: &Record) -> Result<(), Lab
     if !mounts::is_pin(&layout.switch_pin()) {
         network::remove_machine_link(layout)?;
         let routes = network::routes()?;
-        if let Some(other) = routes.iter().find(|net| subnet::overlap(net, &record.subnet)) {
+        if let Some(other) = routes.iter().find(|net| subnet::overlaps(net, &record.subnet)) {
             return Err(LabError::Invalid(format!(
                 "lab {:?} has the addresses {}, which this machine now routes elsewhere ({other})",
                 record.name, record.subnet

@@ -9,35 +9,35 @@ use crate::subnet::digest;
 
 /// The folder in which `swarmd` of a host keeps its sockets, as the host sees it. The path is short, because paths of sockets
 /// have at most 107 bytes.
-pub(crate) const RUN_INSIDE: &str = "/run/swarmd";
+pub(crate) const HOST_RUN_DIR: &str = "/run/swarmd";
 
 /// The control socket in that folder.
 pub(crate) const SOCKET: &str = "swarmd.sock";
 
 /// A host's namespaces; the names are those of `nsenter` and `/proc/PID/ns` but for mount.
-pub(crate) const KINDS: [&str; 3] = ["net", "mount", "uts"];
+pub(crate) const NAMESPACES: [&str; 3] = ["net", "mount", "uts"];
 
 /// Longest path of a unix socket.
-pub(crate) const MAX_SOCKET: usize = 107;
+pub(crate) const MAX_SOCKET_PATH: usize = 107;
 
 /// One lab's names.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
     /// `<root>/<lab>`.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     key: String,
 }
 
 impl Layout {
     /// `root` must be canonical. Labs of one name under different roots get different keys.
     pub(crate) fn new(root: &Path, lab: &str, default_root: bool) -> Self {
-        let folder = root.join(lab);
+        let dir = root.join(lab);
         let key = if default_root {
             lab.to_owned()
         } else {
-            format!("{lab}.{:06x}", digest(&folder.to_string_lossy()) & 0x00ff_ffff)
+            format!("{lab}.{:06x}", digest(&dir.to_string_lossy()) & 0x00ff_ffff)
         };
-        Self { folder, key }
+        Self { dir, key }
     }
 
     /// A number that decides where the search for a subnet begins. It is always the same for a lab.
@@ -62,7 +62,7 @@ impl Layout {
 
     /// The private mount that holds all pins.
     pub(crate) fn pins(&self) -> PathBuf {
-        self.folder.join("ns")
+        self.dir.join("ns")
     }
 
     /// The pin of the namespace with the bridge.
@@ -76,13 +76,13 @@ impl Layout {
     }
 
     /// A file that exists when a host's namespaces are set up.
-    pub(crate) fn ready_mark(&self, host: &str) -> PathBuf {
+    pub(crate) fn ready_marker(&self, host: &str) -> PathBuf {
         self.pins().join(format!("{host}.ready"))
     }
 
     /// A host's own folder.
     pub(crate) fn host(&self, host: &str) -> PathBuf {
-        self.folder.join(host)
+        self.dir.join(host)
     }
 
     /// The daemon's persistent data.
@@ -127,13 +127,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labs_of_one_name_under_two_roots_share_nothing_on_the_machine() {
+    fn same_name_under_different_roots_does_not_collide() {
         let a = Layout::new(Path::new("/a"), "demo", false);
         let b = Layout::new(Path::new("/b"), "demo", false);
         assert_ne!(a.machine_link(), b.machine_link());
         assert_ne!(a.cgroup(), b.cgroup());
-        let standard = Layout::new(Path::new("/c"), "demo", true);
-        assert_eq!(standard.host_cgroup("m1"), "swarm-lab/demo/m1");
+        let default_layout = Layout::new(Path::new("/c"), "demo", true);
+        assert_eq!(default_layout.host_cgroup("m1"), "swarm-lab/demo/m1");
         assert!(a.machine_link().len() <= 15);
     }
 }

@@ -38,7 +38,7 @@ mod tool;
 
 pub use error::LabError;
 pub use lab::{HostState, HostStatus, Lab};
-pub use labs::{LabOptions, Labs, ROOT_VARIABLE};
-pub use lock::Held;
+pub use labs::{LabOptions, Labs, ROOT_ENV_VAR};
+pub use lock::LockGuard;
 pub use progress::{Progress, Step};
 pub use record::{HostRecord, Role};

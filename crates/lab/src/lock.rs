@@ -14,11 +14,11 @@ use crate::progress::{Progress, Step};
 
 /// A lock. It is freed when dropped.
 #[derive(Debug)]
-pub struct Held(#[expect(dead_code, reason = "held for its drop")] Flock<File>);
+pub struct LockGuard(#[expect(dead_code, reason = "held for its drop")] Flock<File>);
 
 /// Locks a file or folder. Calls `waiting` if another process has locked it. None if it does not exist, or was removed while
 /// this waited.
-pub(crate) fn hold(path: &Path, waiting: impl FnOnce()) -> Result<Option<Held>, LabError> {
+pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<LockGuard>, LabError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -28,21 +28,21 @@ pub(crate) fn hold(path: &Path, waiting: impl FnOnce()) -> Result<Option<Held>, 
     let lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => lock,
         Err((file, Errno::EWOULDBLOCK)) => {
-            waiting();
+            on_wait();
             Flock::lock(file, FlockArg::LockExclusive)
                 .map_err(|(_, errno)| LabError::on_path("lock", path)(errno))?
         }
         Err((_, errno)) => return Err(LabError::on_path("lock", path)(errno)),
     };
-    let current = std::fs::metadata(path).is_ok_and(|metadata| metadata.ino() == inode);
-    Ok(current.then_some(Held(lock)))
+    let is_current = std::fs::metadata(path).is_ok_and(|metadata| metadata.ino() == inode);
+    Ok(is_current.then_some(LockGuard(lock)))
 }
 
 /// Locks a lab by its folder. None if the lab does not exist any more.
-pub(crate) fn hold_lab(
+pub(crate) fn lock_lab(
     layout: &Layout,
     name: &str,
     progress: Progress<'_>,
-) -> Result<Option<Held>, LabError> {
-    hold(&layout.folder, || progress(Step::Waiting { lab: name.to_owned() }))
+) -> Result<Option<LockGuard>, LabError> {
+    acquire(&layout.dir, || progress(Step::Waiting { lab: name.to_owned() }))
 }

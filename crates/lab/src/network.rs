@@ -27,7 +27,7 @@ const MACHINE_PORT: &str = "machine";
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Keeps bridged frames out of iptables, which would only cost time.
-const QUIET_BRIDGES: &str = "for file in /proc/sys/net/bridge/bridge-nf-call-*; do \
+const DISABLE_BRIDGE_NETFILTER: &str = "for file in /proc/sys/net/bridge/bridge-nf-call-*; do \
     [ ! -e $file ] || echo 0 > $file; done";
 
 /// A link as `ip -j` reports it.
@@ -36,16 +36,16 @@ struct Link {
     ifname: String,
     #[serde(default)]
     flags: Vec<String>,
-    linkinfo: Option<Details>,
+    linkinfo: Option<LinkInfo>,
 }
 
 #[derive(Deserialize)]
-struct Details {
-    info_slave_data: Option<PortDetails>,
+struct LinkInfo {
+    info_slave_data: Option<BridgePortInfo>,
 }
 
 #[derive(Deserialize)]
-struct PortDetails {
+struct BridgePortInfo {
     state: Option<String>,
 }
 
@@ -54,7 +54,7 @@ impl Link {
         self.flags.iter().any(|flag| flag == "UP")
     }
 
-    fn forwards(&self) -> bool {
+    fn is_forwarding(&self) -> bool {
         let port = self.linkinfo.as_ref().and_then(|info| info.info_slave_data.as_ref());
         port.and_then(|port| port.state.as_deref()) == Some("forwarding")
     }
@@ -70,10 +70,10 @@ struct Route {
 pub(crate) fn routes() -> Result<Vec<Ipv4Net>, LabError> {
     let text = run(Command::new("ip").args(["-4", "-j", "route", "show", "table", "all"]), "")?;
     let routes: Vec<Route> = parse(&text)?;
-    Ok(routes.iter().filter_map(|route| destination(&route.dst)).collect())
+    Ok(routes.iter().filter_map(|route| parse_destination(&route.dst)).collect())
 }
 
-fn destination(text: &str) -> Option<Ipv4Net> {
+fn parse_destination(text: &str) -> Option<Ipv4Net> {
     text.parse().ok().or_else(|| Some(Ipv4Net::from(text.parse::<std::net::Ipv4Addr>().ok()?)))
 }
 
@@ -84,17 +84,17 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
         pin_network(&pin)?;
     }
     let ports = ports(layout)?;
-    let has = |name: &str| ports.iter().any(|port| port.ifname == name);
-    if !has(BRIDGE) {
-        run(inside(&pin, "sh").args(["-c", QUIET_BRIDGES]), "")?;
+    let has_port = |name: &str| ports.iter().any(|port| port.ifname == name);
+    if !has_port(BRIDGE) {
+        run(netns_command(&pin, "sh").args(["-c", DISABLE_BRIDGE_NETFILTER]), "")?;
         let batch = format!(
             "link set lo up\n\
              link add {BRIDGE} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n\
              link set {BRIDGE} up\n"
         );
-        run(inside(&pin, "ip").args(["-batch", "-"]), &batch)?;
+        run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch)?;
     }
-    if !has(MACHINE_PORT) {
+    if !has_port(MACHINE_PORT) {
         remove_machine_link(layout)?;
         run(
             Command::new("ip")
@@ -104,7 +104,7 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
         )?;
     }
     // These are repeated each time, because an earlier attempt may have ended before them.
-    run(inside(&pin, "ip").args(["link", "set", MACHINE_PORT, "master", BRIDGE, "up"]), "")?;
+    run(netns_command(&pin, "ip").args(["link", "set", MACHINE_PORT, "master", BRIDGE, "up"]), "")?;
     let address = format!("{}/{}", subnet::machine(net), net.prefix_len());
     let batch = format!("address replace {address} dev {link}\nlink set {link} up\n");
     run(Command::new("ip").args(["-batch", "-"]), &batch).map(drop)
@@ -122,64 +122,66 @@ fn pin_network(pin: &Path) -> Result<(), LabError> {
 pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
     let (switch, name) = (layout.switch_pin(), host.name.as_str());
     if ports(layout)?.iter().any(|port| port.ifname == name) {
-        run(inside(&switch, "ip").args(["link", "delete", name]), "")?;
+        run(netns_command(&switch, "ip").args(["link", "delete", name]), "")?;
     }
-    let own = layout.pin(name, "net");
+    let host_pin = layout.pin(name, "net");
     run(
-        inside(&switch, "ip")
+        netns_command(&switch, "ip")
             .args(["link", "add", name, "type", "veth", "peer", "name", "eth0", "netns"])
-            .arg(&own),
+            .arg(&host_pin),
         "",
     )?;
-    run(inside(&switch, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
-    let (address, length) = (host.address, net.prefix_len());
+    run(netns_command(&switch, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
+    let (address, prefix_len) = (host.address, net.prefix_len());
     run(
-        inside(&own, "ip").args(["-batch", "-"]),
-        &format!("link set lo up\naddress add {address}/{length} dev eth0\nlink set eth0 up\n"),
+        netns_command(&host_pin, "ip").args(["-batch", "-"]),
+        &format!("link set lo up\naddress add {address}/{prefix_len} dev eth0\nlink set eth0 up\n"),
     )?;
     Ok(())
 }
 
 /// Replaces the address of a host.
-pub(crate) fn readdress(
+pub(crate) fn set_address(
     layout: &Layout,
     host: &HostRecord,
     to: std::net::Ipv4Addr,
     net: &Ipv4Net,
 ) -> Result<(), LabError> {
-    let (from, length) = (host.address, net.prefix_len());
+    let (from, prefix_len) = (host.address, net.prefix_len());
     run(
-        inside(&layout.pin(&host.name, "net"), "ip").args(["-batch", "-"]),
-        &format!("address delete {from}/{length} dev eth0\naddress add {to}/{length} dev eth0\n"),
+        netns_command(&layout.pin(&host.name, "net"), "ip").args(["-batch", "-"]),
+        &format!(
+            "address delete {from}/{prefix_len} dev eth0\naddress add {to}/{prefix_len} dev eth0\n"
+        ),
     )
     .map(drop)
 }
 
 /// Sets a host's link up or down.
-pub(crate) fn set_cable(layout: &Layout, host: &str, up: bool) -> Result<(), LabError> {
+pub(crate) fn set_link_up(layout: &Layout, host: &str, up: bool) -> Result<(), LabError> {
     let state = if up { "up" } else { "down" };
-    run(inside(&layout.switch_pin(), "ip").args(["link", "set", host, state]), "").map(drop)
+    run(netns_command(&layout.switch_pin(), "ip").args(["link", "set", host, state]), "").map(drop)
 }
 
 /// Waits until the bridge forwards packets on every port that is up.
 pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
     let mut result = Ok(());
-    let settled = wait_until(FORWARDING_TIMEOUT, || match ports(layout) {
+    let is_ready = wait_until(FORWARDING_TIMEOUT, || match ports(layout) {
         Ok(ports) => ports
             .iter()
             .filter(|port| port.is_up() && ![BRIDGE, "lo"].contains(&port.ifname.as_str()))
-            .all(Link::forwards),
+            .all(Link::is_forwarding),
         Err(error) => {
             result = Err(error);
             true
         }
     });
     result?;
-    if settled {
+    if is_ready {
         return Ok(());
     }
-    let what = "the lab's bridge did not begin to forward".to_owned();
-    Err(LabError::Timeout { what, seconds: FORWARDING_TIMEOUT.as_secs() })
+    let description = "the lab's bridge did not begin to forward".to_owned();
+    Err(LabError::Timeout { description, seconds: FORWARDING_TIMEOUT.as_secs() })
 }
 
 /// Names of the hosts whose link is up.
@@ -191,24 +193,25 @@ pub(crate) fn connected(layout: &Layout) -> Result<BTreeSet<String>, LabError> {
 /// Drops frames between hosts of different groups. This replaces an earlier partition, and no groups end it. The machine
 /// reaches all hosts in any case.
 pub(crate) fn set_partition(layout: &Layout, groups: &[Vec<String>]) -> Result<(), LabError> {
-    run(inside(&layout.switch_pin(), "nft").args(["-f", "-"]), &filter(groups)).map(drop)
+    run(netns_command(&layout.switch_pin(), "nft").args(["-f", "-"]), &partition_ruleset(groups))
+        .map(drop)
 }
 
 /// The ruleset of a partition.
-fn filter(groups: &[Vec<String>]) -> String {
+fn partition_ruleset(groups: &[Vec<String>]) -> String {
     let quoted = |hosts: &[String]| {
         hosts.iter().map(|host| format!("{host:?}")).collect::<Vec<_>>().join(", ")
     };
     let mut rules = String::new();
     for (index, group) in groups.iter().enumerate() {
-        let others: Vec<String> = groups
+        let other_hosts: Vec<String> = groups
             .iter()
             .enumerate()
             .filter(|(other, _)| *other != index)
             .flat_map(|(_, hosts)| hosts.iter().cloned())
             .collect();
-        if !group.is_empty() && !others.is_empty() {
-            let (from, to) = (quoted(group), quoted(&others));
+        if !group.is_empty() && !other_hosts.is_empty() {
+            let (from, to) = (quoted(group), quoted(&other_hosts));
             rules += &format!("    iifname {{ {from} }} oifname {{ {to} }} drop\n");
         }
     }
@@ -229,7 +232,8 @@ pub(crate) fn remove_machine_link(layout: &Layout) -> Result<(), LabError> {
 }
 
 fn ports(layout: &Layout) -> Result<Vec<Link>, LabError> {
-    let text = run(inside(&layout.switch_pin(), "ip").args(["-j", "-d", "link", "show"]), "")?;
+    let text =
+        run(netns_command(&layout.switch_pin(), "ip").args(["-j", "-d", "link", "show"]), "")?;
     parse(&text)
 }
 
@@ -242,11 +246,11 @@ fn parse<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, LabError> {
 }
 
 /// A command in the network namespace that `pin` holds.
-fn inside(pin: &Path, program: &str) -> Command {
+fn netns_command(pin: &Path, executable: &str) -> Command {
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(pin);
     let mut command = Command::new("nsenter");
-    command.arg(argument).args(["--", program]);
+    command.arg(argument).args(["--", executable]);
     command
 }
 
@@ -255,19 +259,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_drops_what_leaves_a_group_and_nothing_else() {
+    fn partition_drops_only_cross_group_traffic() {
         let groups = [vec!["m1".to_owned()], vec!["m2".to_owned(), "w1".to_owned()]];
-        let text = filter(&groups);
+        let text = partition_ruleset(&groups);
         assert!(text.contains("iifname { \"m1\" } oifname { \"m2\", \"w1\" } drop"), "{text}");
         assert!(text.contains("iifname { \"m2\", \"w1\" } oifname { \"m1\" } drop"), "{text}");
         assert_eq!(text.matches("drop").count(), 2);
-        assert!(!filter(&[]).contains("drop"));
+        assert!(!partition_ruleset(&[]).contains("drop"));
     }
 
     #[test]
-    fn route_destinations_are_networks_or_single_addresses() {
-        assert_eq!(destination("10.0.0.0/8"), "10.0.0.0/8".parse().ok());
-        assert_eq!(destination("192.0.2.2"), "192.0.2.2/32".parse().ok());
-        assert_eq!(destination("default"), None);
+    fn parses_network_and_host_route_destinations() {
+        assert_eq!(parse_destination("10.0.0.0/8"), "10.0.0.0/8".parse().ok());
+        assert_eq!(parse_destination("192.0.2.2"), "192.0.2.2/32".parse().ok());
+        assert_eq!(parse_destination("default"), None);
     }
 }

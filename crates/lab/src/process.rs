@@ -11,72 +11,72 @@ use nix::unistd::Pid;
 use crate::mounts::is_pin;
 
 /// How often a condition is checked.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What identifies the processes of a lab.
 #[derive(Debug)]
-pub(crate) struct Marks {
+pub(crate) struct ProcessFilter {
     /// Part of the path of every cgroup of the lab, `/swarm-lab/<lab>/`.
     cgroup: String,
     /// Inodes of its network and mount namespaces.
     namespaces: HashSet<u64>,
 }
 
-impl Marks {
+impl ProcessFilter {
     /// Marks the processes in a cgroup, given by its relative path, and in the namespaces that these files pin. The namespaces
     /// of this process itself are left out: all processes of the machine are in them.
     pub(crate) fn new(cgroup: &str, pins: &[PathBuf]) -> Self {
-        let own: HashSet<u64> =
+        let own_inodes: HashSet<u64> =
             ["net", "mnt"].iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
         let pinned = pins.iter().filter(|pin| is_pin(pin)).filter_map(|pin| inode(pin));
         Self {
             cgroup: format!("/{}/", cgroup.trim_matches('/')),
-            namespaces: pinned.filter(|inode| !own.contains(inode)).collect(),
+            namespaces: pinned.filter(|inode| !own_inodes.contains(inode)).collect(),
         }
     }
 
-    fn fit(&self, pid: i32) -> bool {
+    fn matches(&self, pid: i32) -> bool {
         let in_cgroup = || {
             std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
                 .is_ok_and(|text| text.lines().any(|line| line.contains(&self.cgroup)))
                 && self.cgroup.len() > "//".len()
         };
         let in_namespace = |kind: &str| {
-            namespace_of(pid, kind).is_some_and(|inode| self.namespaces.contains(&inode))
+            namespace_inode(pid, kind).is_some_and(|inode| self.namespaces.contains(&inode))
         };
         in_namespace("mnt") || in_namespace("net") || in_cgroup()
     }
 }
 
 /// The processes with these marks, without this process itself.
-pub(crate) fn marked(marks: &Marks) -> Vec<i32> {
-    let own = std::process::id();
+pub(crate) fn find_matching(filter: &ProcessFilter) -> Vec<i32> {
+    let own_pid = std::process::id();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
-        .filter(|pid| u32::try_from(*pid).is_ok_and(|pid| pid != own))
-        .filter(|pid| marks.fit(*pid) && is_alive(*pid))
+        .filter(|pid| u32::try_from(*pid).is_ok_and(|pid| pid != own_pid))
+        .filter(|pid| filter.matches(*pid) && is_alive(*pid))
         .collect()
 }
 
 /// Kills the marked processes, and those that they start meanwhile. Returns how many were killed, and which ones have not ended
 /// in time.
-pub(crate) fn kill_marked(marks: &Marks, timeout: Duration) -> (usize, Vec<i32>) {
+pub(crate) fn kill_matching(filter: &ProcessFilter, timeout: Duration) -> (usize, Vec<i32>) {
     let mut killed = HashSet::new();
-    let mut left = Vec::new();
+    let mut remaining = Vec::new();
     wait_until(timeout, || {
-        left = marked(marks);
-        for pid in &left {
+        remaining = find_matching(filter);
+        for pid in &remaining {
             killed.insert(*pid);
-            send(*pid, Signal::SIGKILL);
+            send_signal(*pid, Signal::SIGKILL);
         }
-        left.is_empty()
+        remaining.is_empty()
     });
-    (killed.len(), left)
+    (killed.len(), remaining)
 }
 
 /// Sends a signal, unless the process has ended.
-pub(crate) fn send(pid: i32, signal: Signal) {
+pub(crate) fn send_signal(pid: i32, signal: Signal) {
     if let Err(errno) = kill(Pid::from_raw(pid), signal) {
         tracing::debug!(pid, %signal, %errno, "could not send a signal");
     }
@@ -92,7 +92,7 @@ pub(crate) fn is_alive(pid: i32) -> bool {
 }
 
 /// The inode of a process's namespace; `kind` as in `/proc/PID/ns`.
-pub(crate) fn namespace_of(pid: i32, kind: &str) -> Option<u64> {
+pub(crate) fn namespace_inode(pid: i32, kind: &str) -> Option<u64> {
     inode(Path::new(&format!("/proc/{pid}/ns/{kind}")))
 }
 
@@ -106,15 +106,15 @@ pub(crate) fn inode(path: &Path) -> Option<u64> {
 }
 
 /// Waits for a condition. Returns whether it was met in time.
-pub(crate) fn wait_until(timeout: Duration, mut holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
     loop {
-        if holds() {
+        if condition() {
             return true;
         }
         if Instant::now() >= deadline {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

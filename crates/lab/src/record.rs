@@ -11,10 +11,10 @@ use crate::error::LabError;
 use crate::subnet::{self, MAX_MANAGERS, MAX_WORKERS};
 
 /// The record's file in the lab's folder.
-pub(crate) const FILE: &str = "lab.json";
+pub(crate) const RECORD_FILE: &str = "lab.json";
 
 /// Longest name of a lab: it is part of paths whose sockets may have 107 bytes.
-const MAX_NAME: usize = 32;
+const MAX_NAME_LEN: usize = 32;
 
 /// The role that a host is meant for. The lab itself treats both alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,25 +63,26 @@ impl Record {
 
     /// Adds hosts until there are this many. It removes none, because the lab does not know which ones its cluster needs.
     pub(crate) fn grow(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
-        for (role, wanted, max) in
+        for (role, requested, max) in
             [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)]
         {
-            let have = self.hosts.iter().filter(|host| host.role == role).count();
+            let existing = self.hosts.iter().filter(|host| host.role == role).count();
             let plural = format!("{role:?}s").to_lowercase();
-            if wanted > max {
+            if requested > max {
                 return Err(LabError::Invalid(format!(
-                    "{wanted} {plural} do not fit into a lab (0 to {max})"
+                    "{requested} {plural} do not fit into a lab (0 to {max})"
                 )));
             }
-            if have > usize::from(wanted) {
+            if existing > usize::from(requested) {
                 return Err(LabError::Invalid(format!(
-                    "lab {:?} already has {have} {plural}, more than the {wanted} asked for: \
+                    "lab {:?} already has {existing} {plural}, more than the {requested} asked for: \
                      take it down first",
                     self.name
                 )));
             }
-            let have = u8::try_from(have).unwrap_or(max);
-            self.hosts.extend((have..wanted).map(|index| host(&self.subnet, role, index)));
+            let existing = u8::try_from(existing).unwrap_or(max);
+            self.hosts
+                .extend((existing..requested).map(|index| new_host(&self.subnet, role, index)));
         }
         if self.hosts.is_empty() {
             return Err(LabError::Invalid("a lab needs at least one host".into()));
@@ -94,29 +95,30 @@ impl Record {
         self.hosts.iter().find(|host| host.name == name).ok_or_else(|| LabError::NoSuchHost {
             lab: self.name.clone(),
             host: name.to_owned(),
-            known: self.hosts.iter().map(|h| h.name.as_str()).collect::<Vec<_>>().join(", "),
+            available: self.hosts.iter().map(|h| h.name.as_str()).collect::<Vec<_>>().join(", "),
         })
     }
 
     /// Reads the record in a lab's folder.
-    pub(crate) fn load(folder: &Path) -> Result<Self, LabError> {
-        let path = folder.join(FILE);
-        let failed = |reason: String| LabError::Record { path: folder.to_owned(), reason };
-        let text = std::fs::read_to_string(&path).map_err(|error| failed(error.to_string()))?;
-        serde_json::from_str(&text).map_err(|error| failed(error.to_string()))
+    pub(crate) fn load(dir: &Path) -> Result<Self, LabError> {
+        let path = dir.join(RECORD_FILE);
+        let record_error = |reason: String| LabError::Record { path: dir.to_owned(), reason };
+        let text =
+            std::fs::read_to_string(&path).map_err(|error| record_error(error.to_string()))?;
+        serde_json::from_str(&text).map_err(|error| record_error(error.to_string()))
     }
 
     /// Writes the record, replacing an old one at once.
-    pub(crate) fn save(&self, folder: &Path) -> Result<(), LabError> {
-        let path = folder.join(FILE);
-        let new = folder.join("lab.json.new");
+    pub(crate) fn save(&self, dir: &Path) -> Result<(), LabError> {
+        let path = dir.join(RECORD_FILE);
+        let temp_path = dir.join("lab.json.new");
         let text = serde_json::to_string_pretty(self).map_err(LabError::on_path("write", &path))?;
-        std::fs::write(&new, text).map_err(LabError::on_path("write", &new))?;
-        std::fs::rename(&new, &path).map_err(LabError::on_path("write", &path))
+        std::fs::write(&temp_path, text).map_err(LabError::on_path("write", &temp_path))?;
+        std::fs::rename(&temp_path, &path).map_err(LabError::on_path("write", &path))
     }
 }
 
-fn host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
+fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
     let (letter, address) = match role {
         Role::Manager => ('m', subnet::manager(subnet, index)),
         Role::Worker => ('w', subnet::worker(subnet, index)),
@@ -125,14 +127,14 @@ fn host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
 }
 
 /// Refuses names that cannot be part of paths and cgroups.
-pub(crate) fn check_name(name: &str) -> Result<(), LabError> {
+pub(crate) fn validate_name(name: &str) -> Result<(), LabError> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let fits = !name.is_empty() && name.len() <= MAX_NAME && !name.starts_with('-');
-    if fits && name.chars().all(allowed) {
+    let has_valid_length = !name.is_empty() && name.len() <= MAX_NAME_LEN && !name.starts_with('-');
+    if has_valid_length && name.chars().all(allowed) {
         return Ok(());
     }
     Err(LabError::Invalid(format!(
-        "{name:?} cannot name a lab: 1 to {MAX_NAME} lower-case letters, digits and dashes, \
+        "{name:?} cannot name a lab: 1 to {MAX_NAME_LEN} lower-case letters, digits and dashes, \
          the first not a dash"
     )))
 }
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lab_grows_and_keeps_the_hosts_it_has() {
+    fn grow_preserves_existing_hosts() {
         let mut record = record();
         record.grow(2, 1).unwrap();
         assert_eq!(names(&record), ["m1", "m2", "w1"]);
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lab_never_shrinks_nor_outgrows_its_subnet() {
+    fn grow_rejects_shrinking_and_too_many_hosts() {
         let mut record = record();
         record.grow(3, 0).unwrap();
         let error = record.grow(1, 0).unwrap_err().to_string();
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_host_is_named_together_with_the_known_ones() {
+    fn unknown_host_error_lists_available_hosts() {
         let mut record = record();
         record.grow(1, 1).unwrap();
         let error = record.host("m9").unwrap_err().to_string();
@@ -180,10 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn names_that_would_leave_the_folder_are_refused() {
+    fn rejects_invalid_lab_names() {
         for name in ["", "..", "a/b", "-x", "A", "a b", &"x".repeat(33)] {
-            assert!(check_name(name).is_err(), "{name}");
+            assert!(validate_name(name).is_err(), "{name}");
         }
-        check_name("kill-leader-2").unwrap();
+        validate_name("kill-leader-2").unwrap();
     }
 }

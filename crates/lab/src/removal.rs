@@ -11,38 +11,39 @@ use crate::error::LabError;
 use crate::layout::Layout;
 use crate::mounts;
 use crate::network;
-use crate::process::{Marks, kill_marked};
+use crate::process::{ProcessFilter, kill_matching};
 use crate::progress::{Progress, Step};
 use crate::tool::run;
 
 /// How long killed processes may take to end, as their memory has to be freed.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes every process, mount, link, namespace, cgroup and file of the lab. The caller holds the
 /// lab's lock.
 pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Result<(), LabError> {
-    let mut remains = Vec::new();
-    let (killed, survivors) = kill_marked(&Marks::new(&layout.cgroup(), &pins(layout)), TIMEOUT);
+    let mut failures = Vec::new();
+    let (killed, survivors) =
+        kill_matching(&ProcessFilter::new(&layout.cgroup(), &pins(layout)), KILL_TIMEOUT);
     if killed > 0 {
         progress(Step::Killed { processes: killed });
     }
-    remains.extend(survivors.iter().map(|pid| format!("process {pid} does not end")));
+    failures.extend(survivors.iter().map(|pid| format!("process {pid} does not end")));
     if let Err(error) = network::remove_machine_link(layout) {
-        remains.push(error.to_string());
+        failures.push(error.to_string());
     }
-    match mounts::remove_below(&layout.folder) {
-        Ok(failures) => remains.extend(failures),
-        Err(error) => remains.push(error.to_string()),
+    match mounts::unmount_under(&layout.dir) {
+        Ok(unmount_errors) => failures.extend(unmount_errors),
+        Err(error) => failures.push(error.to_string()),
     }
-    remains.extend(cgroup::remove(&layout.cgroup()));
+    failures.extend(cgroup::remove(&layout.cgroup()));
     // Files are removed only if nothing is mounted among them any more: otherwise the mounted files would be removed too.
-    if remains.is_empty()
-        && let Err(error) = remove_folder(&layout.folder)
+    if failures.is_empty()
+        && let Err(error) = remove_dir(&layout.dir)
     {
-        remains.push(error.to_string());
+        failures.push(error.to_string());
     }
-    if !remains.is_empty() {
-        return Err(LabError::Remains { lab: name.to_owned(), remains });
+    if !failures.is_empty() {
+        return Err(LabError::PartialRemoval { lab: name.to_owned(), failures });
     }
     progress(Step::Removed { lab: name.to_owned() });
     Ok(())
@@ -50,8 +51,8 @@ pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Res
 
 /// Removes a folder, if it is there. Containers may have made very deep folders, for which the standard library would run out
 /// of stack and of files.
-fn remove_folder(folder: &Path) -> Result<(), LabError> {
-    run(Command::new("rm").args(["-rf", "--"]).arg(folder), "").map(drop)
+fn remove_dir(dir: &Path) -> Result<(), LabError> {
+    run(Command::new("rm").args(["-rf", "--"]).arg(dir), "").map(drop)
 }
 
 /// Every file that may pin a namespace of the lab, without its record.
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_removed_however_deep_they_are() {
+    fn removes_deeply_nested_directories() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lab");
         fs::create_dir(&path).unwrap();
@@ -78,8 +79,8 @@ mod tests {
             let flags = OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
             deepest = openat(&deepest, "a", flags, Mode::empty()).unwrap();
         }
-        remove_folder(&path).unwrap();
+        remove_dir(&path).unwrap();
         assert!(!path.exists());
-        remove_folder(&path).unwrap();
+        remove_dir(&path).unwrap();
     }
 }

@@ -10,7 +10,7 @@ use ipnet::Ipv4Net;
 const FIRST_SUBNET: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 
 /// Number of /24 subnets in it.
-const SUBNETS: u32 = 512;
+const SUBNET_COUNT: u32 = 512;
 
 /// The last byte of the addresses of the first manager and the first worker. The machine itself has 1.
 const FIRST_MANAGER: u8 = 11;
@@ -22,41 +22,41 @@ pub(crate) const MAX_WORKERS: u8 = 254 - FIRST_WORKER;
 
 /// A subnet that overlaps none of `taken`. The search begins at a place that depends on `seed`, so that a lab usually gets the
 /// same one again. None if all are taken.
-pub(crate) fn choose(seed: u64, taken: &[Ipv4Net]) -> Option<Ipv4Net> {
-    let start = u32::try_from(seed % u64::from(SUBNETS)).unwrap_or(0);
-    (0..SUBNETS)
-        .map(|step| FIRST_SUBNET + (((start + step) % SUBNETS) << 8))
+pub(crate) fn choose(seed: u64, used: &[Ipv4Net]) -> Option<Ipv4Net> {
+    let start = u32::try_from(seed % u64::from(SUBNET_COUNT)).unwrap_or(0);
+    (0..SUBNET_COUNT)
+        .map(|step| FIRST_SUBNET + (((start + step) % SUBNET_COUNT) << 8))
         .map(|base| Ipv4Net::new_assert(Ipv4Addr::from(base), 24))
-        .find(|subnet| !taken.iter().any(|other| overlap(subnet, other)))
+        .find(|subnet| !used.iter().any(|other| overlaps(subnet, other)))
 }
 
 /// Whether two networks have an address in common.
-pub(crate) fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
+pub(crate) fn overlaps(a: &Ipv4Net, b: &Ipv4Net) -> bool {
     a.contains(b) || b.contains(a)
 }
 
 /// The machine's own address on the bridge.
 pub(crate) fn machine(subnet: &Ipv4Net) -> Ipv4Addr {
-    at(subnet, 1)
+    nth_address(subnet, 1)
 }
 
 /// The address of manager `index` (from 0, below [`MAX_MANAGERS`]).
 pub(crate) fn manager(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
-    at(subnet, FIRST_MANAGER + index)
+    nth_address(subnet, FIRST_MANAGER + index)
 }
 
 /// The address of worker `index` (from 0, below [`MAX_WORKERS`]).
 pub(crate) fn worker(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
-    at(subnet, FIRST_WORKER + index)
+    nth_address(subnet, FIRST_WORKER + index)
 }
 
 /// Addresses that hosts may have.
 pub(crate) fn hosts(subnet: &Ipv4Net) -> std::ops::RangeInclusive<Ipv4Addr> {
-    at(subnet, FIRST_MANAGER)..=at(subnet, 253)
+    nth_address(subnet, FIRST_MANAGER)..=nth_address(subnet, 253)
 }
 
-fn at(subnet: &Ipv4Net, last: u8) -> Ipv4Addr {
-    Ipv4Addr::from(u32::from(subnet.network()) + u32::from(last))
+fn nth_address(subnet: &Ipv4Net, last_octet: u8) -> Ipv4Addr {
+    Ipv4Addr::from(u32::from(subnet.network()) + u32::from(last_octet))
 }
 
 /// A hash that is the same in every version of the program.
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_that_overlaps_a_route_is_passed_over() {
+    fn skips_subnets_that_overlap_routes() {
         assert_eq!(choose(0, &[]), Some(net("198.18.0.0/24")));
         assert_eq!(choose(511, &[]), Some(net("198.19.255.0/24")));
         assert_eq!(choose(0, &[net("198.18.0.7/32")]), Some(net("198.18.1.0/24")));
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_workers_and_the_machine_never_share_an_address() {
+    fn address_ranges_do_not_overlap() {
         let subnet = net("198.18.4.0/24");
         assert_eq!(machine(&subnet), Ipv4Addr::new(198, 18, 4, 1));
         assert_eq!(manager(&subnet, MAX_MANAGERS - 1), Ipv4Addr::new(198, 18, 4, 100));

@@ -9,7 +9,7 @@ use crate::error::LabError;
 /// Runs a command to its end with `input` on stdin and returns its stdout. A failure carries the
 /// command line and what it wrote to stderr.
 pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError> {
-    let line = line_of(command);
+    let line = command_line(command);
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -34,19 +34,19 @@ pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError
 
 /// The error for a program that could not be started.
 pub(crate) fn spawn_error(command: &Command, source: std::io::Error) -> LabError {
-    let program = command.get_program().to_string_lossy().into_owned();
+    let executable = command.get_program().to_string_lossy().into_owned();
     if source.kind() != std::io::ErrorKind::NotFound {
-        return LabError::System { action: format!("start {program}"), source };
+        return LabError::System { action: format!("start {executable}"), source };
     }
-    let package = match program.as_str() {
+    let package = match executable.as_str() {
         "ip" => "iproute2",
         "nft" => "nftables",
         _ => "util-linux",
     };
-    LabError::MissingTool { program, package }
+    LabError::MissingTool { executable, package }
 }
 
-fn line_of(command: &Command) -> String {
-    let words = std::iter::once(command.get_program()).chain(command.get_args());
-    words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+fn command_line(command: &Command) -> String {
+    let args = std::iter::once(command.get_program()).chain(command.get_args());
+    args.map(|arg| arg.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }

@@ -13,56 +13,58 @@ use swarm_manager::reconcile;
 use swarm_raft_store::{Store, StoreError};
 use tokio_util::sync::CancellationToken;
 
-type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+type BenchResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const NODES: usize = 10_000;
 const REPLICAS: usize = 100;
-const MORE: usize = 10;
+const TASKS_PER_ROUND: usize = 10;
 const ROUNDS: usize = 20;
 /// Of one transaction.
-const TASKS_AT_ONCE: usize = 2_000;
+const TASK_BATCH_SIZE: usize = 2_000;
 /// The first pass looks at everything.
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+async fn main() -> BenchResult<()> {
     let tasks: usize = std::env::args().nth(1).map_or(Ok(1_000_000), |n| n.parse())?;
     let store = Store::standalone();
     fill(&store, tasks / REPLICAS).await?;
     let cancel = CancellationToken::new();
-    let (ours, until) = (store.clone(), cancel.clone());
-    let begun = Instant::now();
-    let reconciling = tokio::spawn(async move { reconcile::run(ours, until).await });
+    let (reconciler_store, reconciler_cancel) = (store.clone(), cancel.clone());
+    let start = Instant::now();
+    let reconciler =
+        tokio::spawn(async move { reconcile::run(reconciler_store, reconciler_cancel).await });
     // The last service gets its tasks from the passes: then all others have been looked at.
-    wait(&store, tasks / REPLICAS, REPLICAS).await?;
-    println!("first pass over {tasks} tasks\ts\t{}", begun.elapsed().as_secs_f64());
-    let mut taken = Vec::new();
+    wait_for_assigned(&store, tasks / REPLICAS, REPLICAS).await?;
+    println!("first pass over {tasks} tasks\ts\t{}", start.elapsed().as_secs_f64());
+    let mut latencies = Vec::new();
     for round in 1..=ROUNDS {
-        let replicas = REPLICAS + round * MORE;
-        let begun = Instant::now();
+        let replicas = REPLICAS + round * TASKS_PER_ROUND;
+        let start = Instant::now();
         scale(&store, tasks / REPLICAS, replicas).await?;
-        wait(&store, tasks / REPLICAS, replicas).await?;
-        taken.push((begun.elapsed().as_secs_f64() * 1000.0).to_string());
+        wait_for_assigned(&store, tasks / REPLICAS, replicas).await?;
+        latencies.push((start.elapsed().as_secs_f64() * 1000.0).to_string());
     }
-    println!("{MORE} more tasks among {tasks}\tms\t{}", taken.join(","));
+    println!("{TASKS_PER_ROUND} more tasks among {tasks}\tms\t{}", latencies.join(","));
     cancel.cancel();
-    Ok(reconciling.await??)
+    Ok(reconciler.await??)
 }
 
 fn id(kind: &str, number: usize) -> String {
     format!("{kind}{number:0width$}", width = 25 - kind.len())
 }
 
-fn named(name: String) -> Option<Annotations> {
+fn annotations(name: String) -> Option<Annotations> {
     Some(Annotations { name, ..Annotations::default() })
 }
 
 /// So many services of running tasks, half of them on a network, and one of which the tasks are still to be made.
-async fn fill(store: &Store, services: usize) -> Outcome<()> {
-    let now = time::nanos_of(std::time::SystemTime::now());
-    let cluster = ClusterSpec { annotations: named("default".into()), ..ClusterSpec::default() };
+async fn fill(store: &Store, services: usize) -> BenchResult<()> {
+    let now = time::unix_nanos(std::time::SystemTime::now());
+    let cluster =
+        ClusterSpec { annotations: annotations("default".into()), ..ClusterSpec::default() };
     let net = |name: &str, ingress| NetworkSpec {
-        annotations: named(name.to_owned()),
+        annotations: annotations(name.to_owned()),
         ingress,
         driver: "overlay".into(),
         ..NetworkSpec::default()
@@ -79,13 +81,13 @@ async fn fill(store: &Store, services: usize) -> Outcome<()> {
         })
         .await?;
     for service in 0..=services {
-        let filled = service < services;
-        store.transact(now, |tx| tx.create(spec_of(service, REPLICAS))).await?;
-        let all: Vec<usize> = (0..if filled { REPLICAS } else { 0 }).collect();
-        for some in all.chunks(TASKS_AT_ONCE) {
+        let has_tasks = service < services;
+        store.transact(now, |tx| tx.create(new_service(service, REPLICAS))).await?;
+        let slots: Vec<usize> = (0..if has_tasks { REPLICAS } else { 0 }).collect();
+        for batch in slots.chunks(TASK_BATCH_SIZE) {
             store
                 .transact(now, |tx| {
-                    some.iter().try_for_each(|slot| tx.create(task(service, *slot, now)))
+                    batch.iter().try_for_each(|slot| tx.create(task(service, *slot, now)))
                 })
                 .await?;
         }
@@ -98,7 +100,10 @@ fn node(number: usize) -> Node {
         Resources { nano_cpus: 64_000_000_000, memory_bytes: 256 << 30, ..Default::default() };
     Node {
         id: id("node", number),
-        spec: Some(NodeSpec { annotations: named(id("node", number)), ..NodeSpec::default() }),
+        spec: Some(NodeSpec {
+            annotations: annotations(id("node", number)),
+            ..NodeSpec::default()
+        }),
         description: Some(NodeDescription {
             hostname: format!("host-{number}"),
             resources: Some(resources),
@@ -117,12 +122,12 @@ fn template(service: usize) -> TaskSpec {
     TaskSpec { container: Some(container), networks, ..TaskSpec::default() }
 }
 
-fn spec_of(number: usize, replicas: usize) -> Service {
+fn new_service(number: usize, replicas: usize) -> Service {
     let mode = ReplicatedMode { replicas: replicas as u64 };
     Service {
         id: id("service", number),
         spec: Some(ServiceSpec {
-            annotations: named(id("service", number)),
+            annotations: annotations(id("service", number)),
             task: Some(template(number)),
             mode: Some(service_spec::Mode::Replicated(mode)),
             ..ServiceSpec::default()
@@ -134,7 +139,7 @@ fn spec_of(number: usize, replicas: usize) -> Service {
 fn task(service: usize, slot: usize, now: i64) -> Task {
     let number = service * REPLICAS + slot;
     let spec = template(service);
-    let addressed = !spec.networks.is_empty();
+    let has_network = !spec.networks.is_empty();
     let address = std::net::Ipv4Addr::from(0x0A00_1000_u32 + number as u32 % 3000).to_string();
     let attachment = NetworkAttachment { network_id: id("net", 1), address, ..Default::default() };
     let timestamp = Some(time::from_nanos(now));
@@ -144,34 +149,34 @@ fn task(service: usize, slot: usize, now: i64) -> Task {
         service_id: id("service", service),
         slot: slot as u64 + 1,
         node_id: id("node", number % NODES),
-        service_annotations: named(id("service", service)),
+        service_annotations: annotations(id("service", service)),
         status: Some(TaskStatus {
             state: TaskState::Running.into(),
             timestamp,
             ..TaskStatus::default()
         }),
         desired_state: TaskState::Running.into(),
-        networks: if addressed { vec![attachment] } else { Vec::new() },
+        networks: if has_network { vec![attachment] } else { Vec::new() },
         ..Task::default()
     }
 }
 
-async fn scale(store: &Store, number: usize, replicas: usize) -> Outcome<()> {
-    let now = time::nanos_of(std::time::SystemTime::now());
+async fn scale(store: &Store, number: usize, replicas: usize) -> BenchResult<()> {
+    let now = time::unix_nanos(std::time::SystemTime::now());
     let scaled = store.transact(now, |tx| {
         let missing = || StoreError::NotFound { kind: "service", id: id("service", number) };
         let mut service =
             tx.view().get::<Service>(&id("service", number)).cloned().ok_or_else(missing)?;
-        service.spec = spec_of(number, replicas).spec;
+        service.spec = new_service(number, replicas).spec;
         tx.update(service)
     });
     Ok(scaled.await?)
 }
 
 /// Until so many tasks of the service have a node.
-async fn wait(store: &Store, number: usize, replicas: usize) -> Outcome<()> {
+async fn wait_for_assigned(store: &Store, number: usize, replicas: usize) -> BenchResult<()> {
     let mut events = store.subscribe();
-    let all = async {
+    let assigned = async {
         loop {
             let (view, service_id) = (store.view(), id("service", number));
             let tasks = view.tasks_of_service(&service_id);
@@ -183,5 +188,5 @@ async fn wait(store: &Store, number: usize, replicas: usize) -> Outcome<()> {
             }
         }
     };
-    Ok(tokio::time::timeout(PATIENCE, all).await?)
+    Ok(tokio::time::timeout(WAIT_TIMEOUT, assigned).await?)
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use swarm_api::audit::{DONE, UNKNOWN};
-use swarm_api::{AuditPage, Deed, id, level, text};
+use swarm_api::{AuditBatch, AuditEvent, feature_gate, id, sanitize};
 use swarm_raft_store::{Store, StoreError};
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
-use crate::level::is_kept;
+use crate::feature_gate::is_supported;
 use eviction::Eviction;
 
 mod call;
@@ -22,19 +22,19 @@ mod eviction;
 pub use call::PendingEvent;
 
 /// Capacity of the queue. Further events are only counted.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// Queue length from which failed calls are only counted. Failing is free, and must not hide successful calls.
-const REFUSED: usize = QUEUE / 2;
+const MAX_QUEUED_FAILURES: usize = QUEUE_CAPACITY / 2;
 /// Queue length from which workers must retry their reports.
-const REPORTED: usize = QUEUE / 4;
+const MAX_QUEUED_REPORTS: usize = QUEUE_CAPACITY / 4;
 /// Maximum number of events in one batch, which keeps its transaction small.
-pub(crate) const PAGE: usize = 256;
+pub(crate) const MAX_BATCH_SIZE: usize = 256;
 /// Maximum length of each text field, in bytes.
-const TEXT_MAX: usize = 400;
+const MAX_FIELD_LEN: usize = 400;
 
 /// In the extensions of a request that another manager has passed on: the id of that node.
 #[derive(Debug, Clone)]
-pub(crate) struct PassedOnBy(pub String);
+pub(crate) struct ForwardedBy(pub String);
 
 /// Takes deeds. Clones share what they have taken.
 #[derive(Clone, Default)]
@@ -43,199 +43,222 @@ pub struct Recorder(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     /// Id of this node.
-    own_id: String,
-    waiting: Mutex<Waiting>,
-    news: Notify,
+    node_id: String,
+    queue: Mutex<EventQueue>,
+    notify: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
-    deeds: VecDeque<Deed>,
-    lost: u64,
+struct EventQueue {
+    events: VecDeque<AuditEvent>,
+    dropped: u64,
 }
 
 impl Recorder {
     /// On the node of this id.
-    pub fn new(own_id: String) -> Self {
-        Self(Arc::new(Shared { own_id, ..Shared::default() }))
+    pub fn new(node_id: String) -> Self {
+        Self(Arc::new(Shared { node_id, ..Shared::default() }))
     }
 
     /// Queues all events of a worker's report, or none. Returns `false` if the worker must retry later.
     ///
     /// A worker has at most one batch in the queue, so it can neither fill the queue nor keep the store busy.
-    pub(crate) fn accept_report(&self, worker_id: &str, mut events: Vec<Deed>) -> bool {
+    pub(crate) fn accept_report(&self, worker_id: &str, mut events: Vec<AuditEvent>) -> bool {
         events.iter_mut().for_each(sanitize);
-        let mut waiting = self.0.waiting.lock();
-        let queued = waiting.deeds.iter().filter(|event| event.reported_by == worker_id).count();
-        if waiting.deeds.len() >= REPORTED || queued > 0 && queued + events.len() > PAGE {
+        let mut queue = self.0.queue.lock();
+        let queued = queue.events.iter().filter(|event| event.reported_by == worker_id).count();
+        if queue.events.len() >= MAX_QUEUED_REPORTS
+            || queued > 0 && queued + events.len() > MAX_BATCH_SIZE
+        {
             return false;
         }
-        let reported = |event| Deed { reported_by: worker_id.to_owned(), ..event };
-        waiting.deeds.extend(events.into_iter().map(reported));
-        drop(waiting);
-        self.0.news.notify_one();
+        let reported = |event| AuditEvent { reported_by: worker_id.to_owned(), ..event };
+        queue.events.extend(events.into_iter().map(reported));
+        drop(queue);
+        self.0.notify.notify_one();
         true
     }
 
     /// Takes a deed that has come to its end.
-    pub fn note(&self, mut deed: Deed) {
-        sanitize(&mut deed);
-        let mut waiting = self.0.waiting.lock();
+    pub fn record(&self, mut event: AuditEvent) {
+        sanitize(&mut event);
+        let mut queue = self.0.queue.lock();
         // Whoever repeats himself must not push out what others did. While many wait, he may do so by turns.
-        let near = if waiting.deeds.len() < PAGE { 1 } else { PAGE };
-        let room = if is_refused(&deed) { REFUSED } else { QUEUE };
-        let mut latest = waiting.deeds.iter_mut().rev().take(near);
-        if let Some(same) = latest.find(|known| what(known) == what(&deed)) {
-            same.times = same.times.max(1).saturating_add(deed.times.max(1));
-        } else if waiting.deeds.len() < room {
-            waiting.deeds.push_back(deed);
+        let lookback = if queue.events.len() < MAX_BATCH_SIZE { 1 } else { MAX_BATCH_SIZE };
+        let limit = if is_failure(&event) { MAX_QUEUED_FAILURES } else { QUEUE_CAPACITY };
+        let mut latest = queue.events.iter_mut().rev().take(lookback);
+        if let Some(duplicate) = latest.find(|queued| dedup_key(queued) == dedup_key(&event)) {
+            duplicate.count = duplicate.count.max(1).saturating_add(event.count.max(1));
+        } else if queue.events.len() < limit {
+            queue.events.push_back(event);
         } else {
-            waiting.lost += 1;
+            queue.dropped += 1;
         }
-        drop(waiting);
-        self.0.news.notify_one();
+        drop(queue);
+        self.0.notify.notify_one();
     }
 
     /// Counts deeds of which nothing else is known.
-    pub fn note_lost(&self, count: u64) {
-        let mut waiting = self.0.waiting.lock();
-        waiting.lost = waiting.lost.saturating_add(count);
+    pub fn record_dropped(&self, count: u64) {
+        let mut queue = self.0.queue.lock();
+        queue.dropped = queue.dropped.saturating_add(count);
     }
 
     /// Waits until there is something to write.
-    pub async fn news(&self) {
-        while self.0.waiting.lock().deeds.is_empty() {
-            self.0.news.notified().await;
+    pub async fn wait_for_events(&self) {
+        while self.0.queue.lock().events.is_empty() {
+            self.0.notify.notified().await;
         }
     }
 
     /// Whether a whole page waits, so that there is no reason to wait for more.
-    pub fn has_page(&self) -> bool {
-        self.0.waiting.lock().deeds.len() >= PAGE
+    pub fn has_full_batch(&self) -> bool {
+        self.0.queue.lock().events.len() >= MAX_BATCH_SIZE
     }
 
     /// Whether more events are queued than a single worker can cause.
     pub(crate) fn has_backlog(&self) -> bool {
-        self.0.waiting.lock().deeds.len() >= 2 * PAGE
+        self.0.queue.lock().events.len() >= 2 * MAX_BATCH_SIZE
     }
 
     /// As many as fit on a page, and how many were lost.
-    pub fn take(&self) -> (Vec<Deed>, u64) {
-        let mut waiting = self.0.waiting.lock();
-        let count = waiting.deeds.len().min(PAGE);
-        (waiting.deeds.drain(..count).collect(), std::mem::take(&mut waiting.lost))
+    pub fn take_batch(&self) -> (Vec<AuditEvent>, u64) {
+        let mut queue = self.0.queue.lock();
+        let count = queue.events.len().min(MAX_BATCH_SIZE);
+        (queue.events.drain(..count).collect(), std::mem::take(&mut queue.dropped))
     }
 
     /// Takes deeds back that could not be written, before those that have come since.
-    pub fn put_back(&self, deeds: Vec<Deed>, lost: u64) {
-        let mut waiting = self.0.waiting.lock();
-        waiting.lost += lost;
-        deeds.into_iter().rev().for_each(|deed| waiting.deeds.push_front(deed));
-        let surplus = waiting.deeds.len().saturating_sub(QUEUE);
-        waiting.deeds.truncate(QUEUE);
-        waiting.lost += surplus as u64;
+    pub fn requeue(&self, events: Vec<AuditEvent>, dropped: u64) {
+        let mut queue = self.0.queue.lock();
+        queue.dropped += dropped;
+        events.into_iter().rev().for_each(|event| queue.events.push_front(event));
+        let surplus = queue.events.len().saturating_sub(QUEUE_CAPACITY);
+        queue.events.truncate(QUEUE_CAPACITY);
+        queue.dropped += surplus as u64;
     }
 }
 
 /// Limits the length of every text field and escapes its control characters.
-fn sanitize(event: &mut Deed) {
-    let Deed { at: _, times: _, reported_by: _, user, from, action, object, outcome, node } = event;
-    for field in [user, from, action, object, outcome, node] {
-        text::shorten(field, TEXT_MAX);
-        *field = text::on_one_line(field).into_owned();
-        text::shorten(field, TEXT_MAX);
+fn sanitize(event: &mut AuditEvent) {
+    let AuditEvent {
+        timestamp: _,
+        count: _,
+        reported_by: _,
+        user,
+        source_addr,
+        action,
+        object,
+        outcome,
+        node,
+    } = event;
+    for field in [user, source_addr, action, object, outcome, node] {
+        sanitize::truncate_middle(field, MAX_FIELD_LEN);
+        *field = sanitize::escape_single_line(field).into_owned();
+        sanitize::truncate_middle(field, MAX_FIELD_LEN);
     }
 }
 
-fn is_refused(deed: &Deed) -> bool {
-    ![DONE, UNKNOWN].contains(&deed.outcome.as_str())
+fn is_failure(event: &AuditEvent) -> bool {
+    ![DONE, UNKNOWN].contains(&event.outcome.as_str())
 }
 
 /// All of a deed but when and how often it was done.
-fn what(deed: &Deed) -> [&str; 7] {
-    let Deed { at: _, times: _, user, from, action, object, outcome, node, reported_by } = deed;
-    [object, action, outcome, user, from, node, reported_by].map(String::as_str)
+fn dedup_key(event: &AuditEvent) -> [&str; 7] {
+    let AuditEvent {
+        timestamp: _,
+        count: _,
+        user,
+        source_addr,
+        action,
+        object,
+        outcome,
+        node,
+        reported_by,
+    } = event;
+    [object, action, outcome, user, source_addr, node, reported_by].map(String::as_str)
 }
 
 /// Writes a page, and removes what is too old or too much.
 pub(crate) async fn write(
     store: &Store,
     clock: &Clock,
-    deeds: &[Deed],
-    lost: u64,
+    events: &[AuditEvent],
+    dropped: u64,
 ) -> Result<(), StoreError> {
     let (view, now) = (store.view(), clock.now_nanos());
-    if !is_kept(&view, &level::AUDIT) {
+    if !is_supported(&view, &feature_gate::AUDIT) {
         return Ok(());
     }
     // Looked for here, because nobody else can write during a transaction.
-    let eviction = Eviction::for_room(&view, now, deeds);
+    let eviction = Eviction::plan(&view, now, events);
     let id = id::base36(u128::try_from(now).unwrap_or(0), id::ID_LEN);
-    let page = AuditPage { id, deeds: deeds.to_vec(), lost, ..AuditPage::default() };
-    let written = store.transact(now, |tx| {
-        for id in &eviction.pages {
-            if tx.view().get::<AuditPage>(id).is_some() {
-                tx.remove::<AuditPage>(id)?;
+    let batch = AuditBatch { id, events: events.to_vec(), dropped, ..AuditBatch::default() };
+    let result = store.transact(now, |tx| {
+        for id in &eviction.removed {
+            if tx.view().get::<AuditBatch>(id).is_some() {
+                tx.remove::<AuditBatch>(id)?;
             }
         }
-        for page in &eviction.thinned {
-            if tx.view().get::<AuditPage>(&page.id).is_some() {
-                tx.update(page.clone())?;
+        for batch in &eviction.trimmed {
+            if tx.view().get::<AuditBatch>(&batch.id).is_some() {
+                tx.update(batch.clone())?;
             }
         }
-        tx.create(page.clone())
+        tx.create(batch.clone())
     });
-    written.await
+    result.await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn deed(user: &str, action: &str) -> Deed {
+    fn event(user: &str, action: &str) -> AuditEvent {
         let outcome = DONE.into();
-        Deed { user: user.into(), action: action.into(), outcome, ..Deed::default() }
+        AuditEvent { user: user.into(), action: action.into(), outcome, ..AuditEvent::default() }
     }
 
     /// Something that `user` was refused.
-    fn refused(user: &str, object: usize) -> Deed {
+    fn denied_event(user: &str, object: usize) -> AuditEvent {
         let (object, outcome) = (object.to_string(), "403".into());
-        Deed { object, outcome, ..deed(user, "post") }
+        AuditEvent { object, outcome, ..event(user, "post") }
     }
 
     #[test]
-    fn who_repeats_himself_takes_no_room_from_others() {
+    fn merges_repeated_events() {
         let recorder = Recorder::default();
-        recorder.note(deed("ci", "create_service"));
-        (0..5000).for_each(|_| recorder.note(deed("eve", "remove_service")));
-        let (deeds, lost) = recorder.take();
-        let told: Vec<_> = deeds.iter().map(|d| (d.user.as_str(), d.times)).collect();
-        assert_eq!((told, lost), (vec![("ci", 0), ("eve", 5000)], 0));
+        recorder.record(event("ci", "create_service"));
+        (0..5000).for_each(|_| recorder.record(event("eve", "remove_service")));
+        let (events, dropped) = recorder.take_batch();
+        let actual: Vec<_> = events.iter().map(|d| (d.user.as_str(), d.count)).collect();
+        assert_eq!((actual, dropped), (vec![("ci", 0), ("eve", 5000)], 0));
     }
 
     #[test]
-    fn what_there_is_no_room_for_is_counted_and_what_is_put_back_comes_first() {
+    fn counts_dropped_events_and_requeues_in_order() {
         let recorder = Recorder::default();
-        (0..QUEUE + 2).for_each(|n| recorder.note(deed(&n.to_string(), "x")));
-        let (first, lost) = recorder.take();
-        assert_eq!((first.len(), lost), (PAGE, 2));
-        recorder.put_back(first.clone(), lost);
-        assert_eq!(recorder.take(), (first, 2));
+        (0..QUEUE_CAPACITY + 2).for_each(|n| recorder.record(event(&n.to_string(), "x")));
+        let (first, dropped) = recorder.take_batch();
+        assert_eq!((first.len(), dropped), (MAX_BATCH_SIZE, 2));
+        recorder.requeue(first.clone(), dropped);
+        assert_eq!(recorder.take_batch(), (first, 2));
     }
 
     #[test]
-    fn nobody_hides_what_he_does_behind_what_he_is_refused() {
+    fn denied_requests_do_not_hide_successful_ones() {
         let recorder = Recorder::default();
-        (0..QUEUE).for_each(|number| recorder.note(refused("eve", number)));
-        recorder.note(deed("eve", "exec"));
+        (0..QUEUE_CAPACITY).for_each(|number| recorder.record(denied_event("eve", number)));
+        recorder.record(event("eve", "exec"));
         // By turns, too, he takes no more places.
-        (0..QUEUE).for_each(|turn| recorder.note(deed("eve", ["read", "write"][turn % 2])));
-        let mut taken = Vec::new();
-        while recorder.has_page() {
-            taken.extend(recorder.take().0);
+        (0..QUEUE_CAPACITY)
+            .for_each(|round| recorder.record(event("eve", ["read", "write"][round % 2])));
+        let mut events = Vec::new();
+        while recorder.has_full_batch() {
+            events.extend(recorder.take_batch().0);
         }
-        taken.extend(recorder.take().0);
-        assert_eq!(taken.len(), REFUSED + 3);
-        assert_eq!(taken[REFUSED].action, "exec");
+        events.extend(recorder.take_batch().0);
+        assert_eq!(events.len(), MAX_QUEUED_FAILURES + 3);
+        assert_eq!(events[MAX_QUEUED_FAILURES].action, "exec");
     }
 }

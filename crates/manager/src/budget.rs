@@ -6,21 +6,21 @@ const MAX_BYTES: usize = 3 << 20;
 
 /// The size that is left in a commit.
 pub struct Budget {
-    left: usize,
-    spent: bool,
+    remaining: usize,
+    used: bool,
 }
 
 impl Budget {
     /// The budget of an empty commit.
     pub fn new() -> Self {
-        Self { left: MAX_BYTES, spent: false }
+        Self { remaining: MAX_BYTES, used: false }
     }
 
     /// Takes `size` bytes; false if they do not fit. The first object always fits, as it cannot be divided.
     pub fn take(&mut self, size: usize) -> bool {
-        let fits = size <= self.left || !self.spent;
-        self.spent = true;
-        self.left = self.left.saturating_sub(size);
+        let fits = size <= self.remaining || !self.used;
+        self.used = true;
+        self.remaining = self.remaining.saturating_sub(size);
         fits
     }
 }
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_takes_one_thing_of_any_size_and_more_only_while_there_is_room() {
+    fn first_object_always_fits_budget() {
         let mut budget = Budget::new();
         assert!(budget.take(MAX_BYTES * 2));
         assert!(!budget.take(1));

@@ -4,7 +4,7 @@ use std::fmt::{Debug, Formatter};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use swarm_api::time::nanos_of;
+use swarm_api::time::unix_nanos;
 
 /// Where the time of day comes from. Cheap to clone.
 #[derive(Clone)]
@@ -28,7 +28,7 @@ impl Clock {
 
     /// The time of day in nanoseconds since the epoch.
     pub fn now_nanos(&self) -> i64 {
-        nanos_of(self.now())
+        unix_nanos(self.now())
     }
 }
 

@@ -12,19 +12,21 @@ use crate::clock::Clock;
 use crate::raft::managers::Managers;
 
 mod api_client;
+pub(crate) mod attachments;
 pub(crate) mod audit;
+mod audit_resource;
 mod cluster;
 mod config;
 mod context;
+pub(crate) mod diagnose;
 mod dry_run;
-pub(crate) mod engines;
-pub(crate) mod examine_networks;
-pub mod figures;
 mod filter;
-pub(crate) mod guests;
 pub(crate) mod image_authorization;
+mod in_use;
+pub mod metrics;
 mod network;
 mod node;
+pub(crate) mod node_proxy;
 mod operator;
 mod rebalance;
 mod redact;
@@ -34,11 +36,9 @@ mod secret_config;
 mod service;
 pub(crate) mod snapshot;
 mod stack_quota;
-mod subject;
 mod task;
 #[cfg(test)]
 mod tests;
-mod users;
 pub mod watch;
 
 use context::ControlContext;
@@ -64,14 +64,14 @@ macro_rules! control {
                 &self,
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
-                let context = self.context.of(stringify!($call), &request)?;
+                let context = self.context.for_request(stringify!($call), &request)?;
                 swarm_api::audit::set_object(&request, |message| {
-                    subject::of(message, &context.store.view()).unwrap_or_default()
+                    audit_resource::of(message, &context.store.view()).unwrap_or_default()
                 });
-                let answer = $($verb)::+(&context, request.into_inner()).await;
-                let mut answer = answer.map_err(Status::from)?;
-                redact::response(&mut answer, context.client.as_ref());
-                Ok(Response::new(answer))
+                let response = $($verb)::+(&context, request.into_inner()).await;
+                let mut response = response.map_err(Status::from)?;
+                redact::response(&mut response, context.client.as_ref());
+                Ok(Response::new(response))
             })*
         }
     };
@@ -80,8 +80,8 @@ macro_rules! control {
 control! {
     get_cluster(GetClusterRequest) -> GetClusterResponse = cluster::get;
     update_cluster(UpdateClusterRequest) -> UpdateClusterResponse = cluster::update;
-    get_unlock_key(GetUnlockKeyRequest) -> GetUnlockKeyResponse = cluster::keys::unlock;
-    get_recovery_key(GetRecoveryKeyRequest) -> GetRecoveryKeyResponse = cluster::keys::recovery;
+    get_unlock_key(GetUnlockKeyRequest) -> GetUnlockKeyResponse = cluster::keys::get_unlock_key;
+    get_recovery_key(GetRecoveryKeyRequest) -> GetRecoveryKeyResponse = cluster::keys::get_recovery_key;
     rotate_root_ca(RotateRootCaRequest) -> RotateRootCaResponse = cluster::root_ca::rotate;
     create_api_client(CreateApiClientRequest) -> CreateApiClientResponse = api_client::create;
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove;
@@ -101,7 +101,7 @@ control! {
     get_service(GetServiceRequest) -> GetServiceResponse = service::get;
     update_service(UpdateServiceRequest) -> UpdateServiceResponse = service::update;
     remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
-    change_services(ChangeServicesRequest) -> ChangeServicesResponse = service::change;
+    batch_update_services(BatchUpdateServicesRequest) -> BatchUpdateServicesResponse = service::batch_update;
 
     list_tasks(ListTasksRequest) -> ListTasksResponse = task::list;
     get_task(GetTaskRequest) -> GetTaskResponse = task::get;

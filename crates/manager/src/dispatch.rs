@@ -5,8 +5,7 @@
 //! with the leader's term. Agents that reach no manager go on with what they have. The caller is known from its certificate.
 
 mod affected;
-mod claim;
-mod content;
+mod assignments;
 mod drain;
 mod endpoint;
 mod feed;
@@ -17,6 +16,7 @@ mod sent;
 mod session;
 mod status;
 mod stream;
+mod validate_node;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,8 @@ use swarm_api::time::{to_nanos, to_proto};
 use swarm_api::{
     AssignmentsMessage, AssignmentsRequest, AwaitDrainedRequest, AwaitDrainedResponse,
     HeartbeatRequest, HeartbeatResponse, NetworksAppliedRequest, NetworksAppliedResponse,
-    RefusedStatus, SessionMessage, SessionRequest, Task, TaskStatusUpdate, UpdateTaskStatusRequest,
-    UpdateTaskStatusResponse, dispatcher_server,
+    RejectedStatus, SessionMessage, SessionRequest, Task, TaskStatusUpdate,
+    UpdateTaskStatusRequest, UpdateTaskStatusResponse, dispatcher_server,
 };
 use swarm_raft_store::{Store, StoreError, Subscription};
 use tokio::sync::{mpsc, oneshot};
@@ -49,16 +49,16 @@ use register::Heartbeat;
 use session::{Session, Sessions};
 use status::Report;
 
-pub use content::{Key, assignments_of};
+pub use assignments::{Key, assignments_of};
 #[cfg(test)]
 pub(crate) use endpoint::endpoints_of;
 pub(crate) use status::record;
 
 /// An agent with this answer registers anew: its session is not the present one.
-const INVALID: &str = "session invalid";
+const SESSION_INVALID: &str = "session invalid";
 
 /// Longest wait for other nodes to drain. Agents give up earlier; a call whose agent has gone ends by then.
-const DRAIN_MAX: Duration = Duration::from_secs(12);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Why dispatching ended.
 #[derive(Debug, thiserror::Error)]
@@ -76,11 +76,11 @@ pub enum DispatchError {
 pub struct Dispatcher {
     shared: Arc<Shared>,
     reports: mpsc::Sender<Report>,
-    intake: Arc<Mutex<Option<Intake>>>,
+    receivers: Arc<Mutex<Option<Receivers>>>,
 }
 
 /// The receivers that [`Dispatcher::run`] reads.
-struct Intake {
+struct Receivers {
     events: Subscription,
     reports: mpsc::Receiver<Report>,
 }
@@ -108,43 +108,43 @@ struct Common {
 impl Dispatcher {
     /// A dispatcher for the term of leadership that `term` ends. It answers once [`Self::run`] runs.
     pub fn new(store: Store, term: CancellationToken) -> Dispatcher {
-        Self::by(store, Managers::Standalone, Clock::system(), term)
+        Self::with_managers(store, Managers::Standalone, Clock::system(), term)
     }
 
     /// As [`Self::new`], among other managers and by a clock of one's own.
-    pub fn by(
+    pub fn with_managers(
         store: Store,
         managers: Managers,
         clock: Clock,
         term: CancellationToken,
     ) -> Dispatcher {
         let (sender, reports) = mpsc::channel(status::MAX_REPORTS);
-        let intake = Intake { events: store.subscribe(), reports };
+        let receivers = Receivers { events: store.subscribe(), reports };
         let (sessions, streams) = (Sessions::default(), TaskTracker::new());
         let usage = UsageRecords::default();
         let common = tokio::sync::Mutex::default();
         let shared = Shared { store, managers, usage, clock, term, sessions, streams, common };
         let shared = Arc::new(shared);
-        let intake = Arc::new(Mutex::new(Some(intake)));
-        Dispatcher { shared, reports: sender, intake }
+        let receivers = Arc::new(Mutex::new(Some(receivers)));
+        Dispatcher { shared, reports: sender, receivers }
     }
 
     /// Serves the sessions and writes reports, until the term ends or the store refuses for good. All streams have ended when
     /// it returns.
     pub async fn run(self) -> Result<(), DispatchError> {
-        let intake = self.intake.lock().take();
-        let Intake { events, mut reports } = intake.ok_or(DispatchError::Running)?;
+        let receivers = self.receivers.lock().take();
+        let Receivers { events, mut reports } = receivers.ok_or(DispatchError::Running)?;
         let shared = &self.shared;
-        let ended = tokio::select! {
+        let result = tokio::select! {
             () = shared.term.cancelled() => Ok(()),
-            ended = liveness::watch(shared) => ended,
-            ended = status::write(shared, &mut reports) => ended,
+            result = liveness::watch(shared) => result,
+            result = status::write(shared, &mut reports) => result,
             () = feed::feed(shared, events) => Ok(()),
         };
-        shared.sessions.all().iter().for_each(|s| s.ended.cancel());
+        shared.sessions.all().iter().for_each(|s| s.closed.cancel());
         shared.streams.close();
         shared.streams.wait().await;
-        ended
+        result
     }
 
     /// What nodes and tasks use, as the nodes tell it.
@@ -159,24 +159,24 @@ impl Dispatcher {
     ) -> Result<Arc<Session>, Status> {
         let node_id = calling_node(request)?;
         let session = self.shared.sessions.find(&node_id, session_id);
-        session.ok_or_else(|| Status::unavailable(INVALID))
+        session.ok_or_else(|| Status::unavailable(SESSION_INVALID))
     }
 
     /// Removes the updates of tasks that other nodes have, and says why.
-    fn refuse_foreign(
+    fn reject_foreign(
         &self,
         node_id: &str,
         updates: &mut Vec<TaskStatusUpdate>,
-    ) -> Vec<RefusedStatus> {
+    ) -> Vec<RejectedStatus> {
         let view = self.shared.store.view();
         let foreign = updates.extract_if(.., |update| {
             view.get::<Task>(&update.task_id).is_some_and(|task| task.node_id != *node_id)
         });
-        let refuse = |TaskStatusUpdate { task_id, .. }| {
+        let reject = |TaskStatusUpdate { task_id, .. }| {
             let reason = format!("task {task_id} is not assigned to node {node_id}");
-            RefusedStatus { task_id, reason }
+            RejectedStatus { task_id, reason }
         };
-        foreign.map(refuse).collect()
+        foreign.map(reject).collect()
     }
 }
 
@@ -200,12 +200,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         // The session comes first: otherwise the node could be declared down right after it has registered as ready.
         let session = shared.sessions.open(&node_id, remote, &shared.term, grace);
         let registered = register::register(shared, &session, description.as_ref()).await;
-        if let Err(refusal) = registered {
+        if let Err(error) = registered {
             shared.sessions.close(&session);
-            return Err(refusal.into());
+            return Err(error.into());
         }
         session.extend(grace);
-        let (sender, receiver) = mpsc::channel(stream::DEPTH);
+        let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
         shared.streams.spawn(stream::session(Arc::clone(shared), session, sender));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
@@ -221,28 +221,28 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let request = request.into_inner();
         let now = self.shared.clock.now_nanos();
         if let Some(usage) = request.usage {
-            self.shared.usage.note(&view, &session.node_id, now, usage, request.tasks);
+            self.shared.usage.add_report(&view, &session.node_id, now, usage, request.tasks);
         }
-        let ahead = |sent: Timestamp| to_nanos(&sent).saturating_sub(now) / 1_000_000;
-        let heard = Heartbeat {
+        let skew_ms = |sent: Timestamp| to_nanos(&sent).saturating_sub(now) / 1_000_000;
+        let heartbeat = Heartbeat {
             description: request.description,
             tls: request.tls,
             tunnel_keys: request.tunnel_keys,
-            skew_ms: request.sent_at.map(ahead),
+            skew_ms: request.sent_at.map(skew_ms),
             disk: request.disk,
         };
-        match register::note(&self.shared, &session, &heard).await {
+        match register::record_heartbeat(&self.shared, &session, &heartbeat).await {
             // The heartbeat counts all the same; the node will send the rest again.
-            Err(ApiError::Store(StoreError::NoRoom(lack))) => {
-                tracing::debug!(%lack, "could not write down what a node says of itself yet");
+            Err(ApiError::Store(StoreError::InsufficientSpace(error))) => {
+                tracing::debug!(%error, "could not write down what a node says of itself yet");
             }
-            noted => noted?,
+            result => result?,
         }
         let mut period = liveness::period(&view);
         let mut lease = None;
         let needed = || lease::is_needed(&self.shared.store.view(), &session.node_id);
         if session.needs_lease(needed) {
-            period = period.min(lease::RENEWED_EVERY);
+            period = period.min(lease::RENEW_INTERVAL);
             lease = lease::grant(&self.shared.managers, &session.node_id).await;
         }
         let lease = lease.map(to_proto);
@@ -258,18 +258,21 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let session = self.session_of(&request, &request.get_ref().session_id)?;
         let node_id = session.node_id.clone();
         let mut updates = request.into_inner().updates;
-        let mut refused = self.refuse_foreign(&node_id, &mut updates);
+        let mut rejected = self.reject_foreign(&node_id, &mut updates);
         let (done, written) = oneshot::channel();
         let report = Report { node_id, updates, done };
-        let over = || Status::from(ApiError::Unavailable("the leader's term has ended".into()));
-        self.reports.send(report).await.map_err(|_| over())?;
-        let unwritten = |error: StoreError| match error {
+        let term_expired =
+            || Status::from(ApiError::Unavailable("the leader's term has ended".into()));
+        self.reports.send(report).await.map_err(|_| term_expired())?;
+        let write_error = |error: StoreError| match error {
             // Nothing is wrong with the report, so the node must repeat it and not give it up.
-            StoreError::NoRoom(_) | StoreError::Refused(_) => Status::aborted(error.to_string()),
+            StoreError::InsufficientSpace(_) | StoreError::Rejected(_) => {
+                Status::aborted(error.to_string())
+            }
             error => ApiError::Store(error).into(),
         };
-        refused.extend(written.await.map_err(|_| over())?.map_err(unwritten)?);
-        Ok(Response::new(UpdateTaskStatusResponse { refused }))
+        rejected.extend(written.await.map_err(|_| term_expired())?.map_err(write_error)?);
+        Ok(Response::new(UpdateTaskStatusResponse { rejected }))
     }
 
     async fn assignments(
@@ -277,9 +280,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
         let session = self.session_of(&request, &request.get_ref().session_id)?;
-        let (sender, receiver) = mpsc::channel(stream::DEPTH);
+        let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
         let shared = &self.shared;
-        let replaced = session.follow();
+        let replaced = session.replace_stream();
         let stream = stream::assignments(Arc::clone(shared), session, sender);
         shared.streams.spawn(replaced.run_until_cancelled_owned(stream));
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -290,7 +293,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<NetworksAppliedRequest>,
     ) -> Result<Response<NetworksAppliedResponse>, Status> {
         let session = self.session_of(&request, &request.get_ref().session_id)?;
-        session.applied(request.into_inner().version);
+        session.record_applied(request.into_inner().version);
         Ok(Response::new(NetworksAppliedResponse {}))
     }
 
@@ -300,9 +303,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
         let session = self.session_of(&request, &request.get_ref().session_id)?;
         tokio::select! {
-            () = drain::drained(&self.shared, &session.node_id, request.get_ref()) => {}
-            () = session.ended.cancelled() => return Err(Status::unavailable(INVALID)),
-            () = tokio::time::sleep(DRAIN_MAX) => {
+            () = drain::wait_drained(&self.shared, &session.node_id, request.get_ref()) => {}
+            () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),
+            () = tokio::time::sleep(DRAIN_TIMEOUT) => {
                 return Err(Status::deadline_exceeded("not every node has answered"));
             }
         }

@@ -1,11 +1,11 @@
 //! Reasons for refused requests, and the gRPC status of each. The message is one line that tells the user what to do.
 
-use swarm_api::{ErrorReason, request_id, text};
+use swarm_api::{ErrorReason, request_id, sanitize};
 use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
 
 /// The probable reason for the loss of a leader, as the former leader reports it.
-const NO_MAJORITY: &str = "it is possible that too few managers are online; make sure more than \
+const NO_QUORUM: &str = "it is possible that too few managers are online; make sure more than \
      half of the managers are online";
 
 /// A refused request; variants by what the caller can do about it.
@@ -19,13 +19,13 @@ pub enum ApiError {
     NotFound(String),
     /// The name is taken: choose another.
     #[error("{0}")]
-    Taken(String),
+    AlreadyExists(String),
     /// The state of something else forbids it: change that first.
     #[error("{0}")]
     Conflict(String),
     /// Not built yet.
     #[error("{0}")]
-    NotBuilt(String),
+    Unsupported(String),
     /// The caller may not do this.
     #[error("{0}")]
     Denied(String),
@@ -37,10 +37,10 @@ pub enum ApiError {
     NoLeader(String),
     /// This manager's disk is full: make room there.
     #[error("{0}")]
-    NoRoom(String),
+    InsufficientSpace(String),
     /// Too often: wait.
     #[error("{0}")]
-    TooOften(String),
+    RateLimited(String),
     /// Something that passes, such as a peer out of reach: try again.
     #[error("{0}")]
     Unavailable(String),
@@ -54,13 +54,13 @@ pub enum ApiError {
 
 impl ApiError {
     /// The cluster is so new that its settings are yet to be written.
-    pub fn preparing() -> Self {
+    pub fn initializing() -> Self {
         Self::Unavailable("the swarm is being prepared: try again".into())
     }
 
     /// No manager leads, and nothing more is known of it.
     pub fn no_leader() -> Self {
-        Self::NoLeader(NO_MAJORITY.into())
+        Self::NoLeader(NO_QUORUM.into())
     }
 }
 
@@ -74,43 +74,47 @@ impl From<ResolveError> for ApiError {
 }
 
 impl From<ApiError> for Status {
-    fn from(refusal: ApiError) -> Self {
+    fn from(error: ApiError) -> Self {
         // Messages quote the request, which may be megabytes long.
-        let text = text::error_message(&refusal);
-        match refusal {
-            ApiError::Invalid(_) => Self::invalid_argument(text),
-            ApiError::NotFound(_) => Self::not_found(text),
-            ApiError::Taken(_) => Self::already_exists(text),
-            ApiError::Conflict(_) => Self::failed_precondition(text),
-            ApiError::NotBuilt(_) => Self::unimplemented(text),
-            ApiError::Denied(_) => Self::permission_denied(text),
+        let message = sanitize::error_message(&error);
+        match error {
+            ApiError::Invalid(_) => Self::invalid_argument(message),
+            ApiError::NotFound(_) => Self::not_found(message),
+            ApiError::AlreadyExists(_) => Self::already_exists(message),
+            ApiError::Conflict(_) => Self::failed_precondition(message),
+            ApiError::Unsupported(_) => Self::unimplemented(message),
+            ApiError::Denied(_) => Self::permission_denied(message),
             ApiError::NodeRemoved(_) => {
-                ErrorReason::NodeRemoved.status(Code::PermissionDenied, text, "")
+                ErrorReason::NodeRemoved.status(Code::PermissionDenied, message, "")
             }
             ApiError::NoLeader(cause) => {
-                ErrorReason::NoLeader.status(Code::Unavailable, text, &cause)
+                ErrorReason::NoLeader.status(Code::Unavailable, message, &cause)
             }
-            ApiError::TooOften(_) | ApiError::NoRoom(_) => Self::resource_exhausted(text),
-            ApiError::Unavailable(_) => Self::unavailable(text),
-            ApiError::Internal(_) => Self::internal(text),
-            ApiError::Store(error) => status_of_store(&error, text),
+            ApiError::RateLimited(_) | ApiError::InsufficientSpace(_) => {
+                Self::resource_exhausted(message)
+            }
+            ApiError::Unavailable(_) => Self::unavailable(message),
+            ApiError::Internal(_) => Self::internal(message),
+            ApiError::Store(error) => store_error_status(&error, message),
         }
     }
 }
 
-fn status_of_store(error: &StoreError, text: String) -> Status {
+fn store_error_status(error: &StoreError, message: String) -> Status {
     match error {
         StoreError::AlreadyExists { .. } | StoreError::Duplicate { .. } => {
-            Status::already_exists(text)
+            Status::already_exists(message)
         }
-        StoreError::NotFound { .. } => Status::not_found(text),
-        StoreError::OutOfSequence { .. } => Status::aborted(text),
+        StoreError::NotFound { .. } => Status::not_found(message),
+        StoreError::OutOfSequence { .. } => Status::aborted(message),
         StoreError::NotLeader { .. } => ApiError::no_leader().into(),
-        StoreError::TooLarge { .. } | StoreError::NoRoom(_) => Status::resource_exhausted(text),
-        StoreError::Invalid { .. } => Status::invalid_argument(text),
-        StoreError::Refused(_) => Status::failed_precondition(text),
-        StoreError::Fatal(_) | StoreError::Damaged(_) => Status::internal(text),
-        StoreError::NoQuorum { .. } => Status::unavailable(text),
-        StoreError::Timeout { .. } => request_id::left_open(Status::unavailable(text)),
+        StoreError::TooLarge { .. } | StoreError::InsufficientSpace(_) => {
+            Status::resource_exhausted(message)
+        }
+        StoreError::Invalid { .. } => Status::invalid_argument(message),
+        StoreError::Rejected(_) => Status::failed_precondition(message),
+        StoreError::Fatal(_) | StoreError::Corrupted(_) => Status::internal(message),
+        StoreError::NoQuorum { .. } => Status::unavailable(message),
+        StoreError::Timeout { .. } => request_id::mark_indeterminate(Status::unavailable(message)),
     }
 }

@@ -28,16 +28,16 @@ mod audit;
 pub mod backup;
 mod budget;
 pub mod error;
+mod feature_gate;
 pub mod identity;
 mod leader;
-mod level;
 mod object_id;
 pub mod raft;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod usage;
 
-pub use self::leader::seed::ClusterSeed;
+pub use self::leader::bootstrap::ClusterSeed;
 pub use audit::{PendingEvent, Recorder};
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};
 pub use swarm_raft_store::{

@@ -19,21 +19,21 @@ use tonic::service::Routes;
 use crate::audit::Recorder;
 use crate::backup::schedule::Backup;
 use crate::clock::Clock;
-use crate::control::figures::{Figures, RaftFigures};
-use crate::identity::authorize::{Audience, Authorizer};
+use crate::control::metrics::{Metrics, RaftMetrics};
+use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::identity::cluster_keys;
 use crate::identity::cluster_keys::KeyStore;
 use crate::identity::revoke;
-use crate::leader::scribe::Scribe;
-use crate::leader::seed::ClusterSeed;
+use crate::leader::audit_forwarder::AuditForwarder;
+use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
 use crate::leader::term::TermRunner;
 use crate::raft::address_book::AddressBook;
-use crate::raft::discovery::{Announced, Announcer, Target};
-use crate::raft::join::{RAFT_FOLDER, Remotes, new_raft_id};
+use crate::raft::discovery::{AnnounceResult, Announcer, Target};
+use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
 use crate::raft::log_limits;
 use crate::raft::managers;
-use crate::raft::not_ready::{Contacts, NotReadyReason};
+use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::peers::Peers;
 use crate::raft::service::PeerTransport;
 
@@ -42,10 +42,10 @@ mod routes;
 mod tests;
 
 /// How long the first manager may take until it leads: it has nobody to wait for.
-const BOOTSTRAP_WAIT: Duration = Duration::from_secs(30);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A leader that goes hands over first, so that nobody waits for an election; but not for long.
-const HANDOVER: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a manager needs to run.
 pub struct ManagerConfig {
@@ -120,7 +120,7 @@ struct Inner {
     remotes: Remotes,
     leader_state: watch::Receiver<LeaderState>,
     // What keeps it out of the group, in words; `None` once it is in.
-    entry: watch::Receiver<Option<String>>,
+    join_status: watch::Receiver<Option<String>>,
     not_ready: NotReadyReason,
     fatal: watch::Sender<Option<String>>,
     recorder: Recorder,
@@ -135,20 +135,20 @@ async fn open_store(
     transport: Arc<PeerTransport>,
     mode: &Mode,
 ) -> Result<Replica, StoreError> {
-    let opened = Replica::open(config.clone(), transport.clone()).await;
-    let has_others = matches!(mode, Mode::Restart { remotes } if !remotes.is_empty());
-    let reason = match opened {
-        Err(StoreError::Damaged(reason)) if has_others => reason,
-        opened => return opened,
+    let result = Replica::open(config.clone(), transport.clone()).await;
+    let has_peers = matches!(mode, Mode::Restart { remotes } if !remotes.is_empty());
+    let reason = match result {
+        Err(StoreError::Corrupted(reason)) if has_peers => reason,
+        result => return result,
     };
-    let aside = config.dir.with_extension(format!("damaged-{}", new_raft_id()));
-    let (from, to) = (config.dir.clone(), aside.clone());
-    let renamed = tokio::task::spawn_blocking(move || swarm_room::rename(&from, &to)).await;
-    if let Err(error) = renamed.map_err(std::io::Error::other).flatten() {
-        return Err(StoreError::Damaged(format!("{reason}; it could not be set aside: {error}")));
+    let backup_dir = config.dir.with_extension(format!("damaged-{}", new_raft_id()));
+    let (from, to) = (config.dir.clone(), backup_dir.clone());
+    let rename_result = tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await;
+    if let Err(error) = rename_result.map_err(std::io::Error::other).flatten() {
+        return Err(StoreError::Corrupted(format!("{reason}; it could not be set aside: {error}")));
     }
-    let aside = aside.display();
-    tracing::warn!(reason, %aside, "set a damaged store aside: the other managers give it again");
+    let backup_dir = backup_dir.display();
+    tracing::warn!(reason, %backup_dir, "set a damaged store aside: the other managers give it again");
     Replica::open(config, transport).await
 }
 
@@ -158,18 +158,19 @@ impl Manager {
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
         let peers = || Peers::new(config.credentials.clone(), config.book.clone());
-        let contacts = Contacts::default();
-        let transport = PeerTransport::new(peers(), contacts.clone());
+        let failures = PeerFailures::default();
+        let transport = PeerTransport::new(peers(), failures.clone());
         let replica = ReplicaConfig::new(
-            config.state_dir.join(RAFT_FOLDER),
+            config.state_dir.join(RAFT_DIR),
             identity.node_id.clone(),
             config.advertise_addr.clone(),
             config.data_keys,
         );
         let replica = open_store(replica, Arc::new(transport), &mode).await?;
         let leader_state = watch::Sender::new(LeaderState::Unknown);
-        let outside = matches!(mode, Mode::Join { .. } | Mode::Restart { .. });
-        let entry = watch::Sender::new(outside.then(|| "no manager was asked yet".to_owned()));
+        let needs_join = matches!(mode, Mode::Join { .. } | Mode::Restart { .. });
+        let join_status =
+            watch::Sender::new(needs_join.then(|| "no manager was asked yet".to_owned()));
         let fatal = watch::Sender::new(None);
         let (seed, remotes) = match mode {
             Mode::Bootstrap(seed) => (Some(*seed), Vec::new()),
@@ -182,16 +183,16 @@ impl Manager {
             announcer: Announcer {
                 credentials: config.credentials.clone(),
                 book: config.book.clone(),
-                own: config.advertise_addr,
+                advertise_addr: config.advertise_addr,
             },
             remotes: Remotes::new(remotes),
             credentials: config.credentials.clone(),
             leader_state: leader_state.subscribe(),
-            entry: entry.subscribe(),
+            join_status: join_status.subscribe(),
             not_ready: NotReadyReason {
                 replica,
-                contacts,
-                entry: entry.subscribe(),
+                failures,
+                join_status: join_status.subscribe(),
                 fatal: fatal.subscribe(),
             },
             fatal,
@@ -201,38 +202,38 @@ impl Manager {
         }));
         manager.watch_replica();
         if let Some(storage) = config.storage {
-            manager.use_storage(storage);
+            manager.spawn_storage_tasks(storage);
         }
         let revocation = revoke::run(manager.store(), config.credentials.clone());
         manager.supervise("revocation", manager.until_cancelled(revocation));
-        let scribe = Scribe {
+        let forwarder = AuditForwarder {
             recorder: manager.0.recorder.clone(),
             store: manager.store(),
             clock: config.clock.clone(),
             leader_state: manager.0.leader_state.clone(),
             peers: peers(),
         };
-        manager.supervise("scribe", manager.until_cancelled(scribe.run()));
+        manager.supervise("scribe", manager.until_cancelled(forwarder.run()));
         let limits = log_limits::run(manager.0.replica.clone());
         manager.supervise("log limits", manager.until_cancelled(limits));
-        manager.settle_book(config.book);
-        manager.lead(seed, leader_state);
-        if !outside {
+        manager.sync_address_book(config.book);
+        manager.spawn_term_runner(seed, leader_state);
+        if !needs_join {
             manager.bootstrap().await?;
         }
-        manager.enter(entry);
+        manager.spawn_joiner(join_status);
         Ok(manager)
     }
 
     /// Keeps the address book in step with the group's membership.
-    fn settle_book(&self, book: AddressBook) {
+    fn sync_address_book(&self, book: AddressBook) {
         let (mut group, cancel) = (self.0.replica.group(), self.0.cancel.clone());
         self.supervise("address book", async move {
             loop {
                 let members = group.borrow_and_update().clone();
                 // None before it is in a group.
                 if !members.is_empty() {
-                    book.follow(&members);
+                    book.sync(&members);
                 }
                 match cancel.run_until_cancelled(group.changed()).await {
                     Some(Ok(())) => {}
@@ -243,26 +244,30 @@ impl Manager {
     }
 
     async fn bootstrap(&self) -> Result<(), ManagerError> {
-        let started = async {
+        let startup = async {
             // A first try that was interrupted has left a replica.
-            if !self.0.replica.is_initialised() {
+            if !self.0.replica.is_initialized() {
                 self.0.replica.bootstrap(new_raft_id()).await?;
             }
-            self.ready(BOOTSTRAP_WAIT).await
+            self.ready(BOOTSTRAP_TIMEOUT).await
         };
-        let outcome = started.await;
+        let outcome = startup.await;
         if outcome.is_err() {
             self.shutdown().await;
         }
         outcome
     }
 
-    fn lead(&self, seed: Option<ClusterSeed>, leader_state: watch::Sender<LeaderState>) {
+    fn spawn_term_runner(
+        &self,
+        seed: Option<ClusterSeed>,
+        leader_state: watch::Sender<LeaderState>,
+    ) {
         let terms = TermRunner {
             replica: self.0.replica.clone(),
             store: self.0.replica.store(),
             clock: self.0.clock.clone(),
-            own_id: self.0.credentials.identity().node_id.clone(),
+            local_id: self.0.credentials.identity().node_id.clone(),
             seed,
             leader_state,
             cancel: self.0.cancel.child_token(),
@@ -271,12 +276,12 @@ impl Manager {
     }
 
     /// Lets this replica into the group, if it is not in it yet.
-    fn enter(&self, state: watch::Sender<Option<String>>) {
+    fn spawn_joiner(&self, state: watch::Sender<Option<String>>) {
         let joiner = crate::raft::join::Joiner {
             replica: self.0.replica.clone(),
             announcer: self.0.announcer.clone(),
             remotes: self.0.remotes.clone(),
-            own_id: self.0.credentials.identity().node_id.clone(),
+            local_id: self.0.credentials.identity().node_id.clone(),
             state,
         };
         self.supervise("raft join", self.until_cancelled(joiner.run()));
@@ -293,7 +298,7 @@ impl Manager {
         });
     }
 
-    fn use_storage(&self, storage: NodeStorage) {
+    fn spawn_storage_tasks(&self, storage: NodeStorage) {
         let (replica, clock) = (self.0.replica.clone(), self.0.clock.clone());
         let sealed = Arc::new(replica.clone());
         let cancel = self.0.cancel.child_token();
@@ -304,12 +309,12 @@ impl Manager {
     }
 
     /// `work`, until this manager is shut down.
-    fn until_cancelled<F>(&self, work: F) -> impl Future<Output = Result<(), String>> + use<F>
+    fn until_cancelled<F>(&self, future: F) -> impl Future<Output = Result<(), String>> + use<F>
     where
         F: Future<Output = Result<(), String>>,
     {
         let cancel = self.0.cancel.clone();
-        async move { cancel.run_until_cancelled(work).await.unwrap_or(Ok(())) }
+        async move { cancel.run_until_cancelled(future).await.unwrap_or(Ok(())) }
     }
 
     /// Runs an actor; its failure or panic is this manager's end.
@@ -342,15 +347,16 @@ impl Manager {
 
     /// Waits until this manager votes, a leader is known, and it can serve. Earlier nobody may count on it: were the
     /// others to lose one, its vote would be missing.
-    pub async fn ready(&self, within: Duration) -> Result<(), ManagerError> {
-        let (mut leader_state, mut entry) = (self.0.leader_state.clone(), self.0.entry.clone());
-        let both = async {
-            let entered = entry.wait_for(Option::is_none).await.is_ok();
-            entered && leader_state.wait_for(LeaderState::is_known).await.is_ok()
+    pub async fn ready(&self, timeout: Duration) -> Result<(), ManagerError> {
+        let (mut leader_state, mut join_status) =
+            (self.0.leader_state.clone(), self.0.join_status.clone());
+        let wait_ready = async {
+            let joined = join_status.wait_for(Option::is_none).await.is_ok();
+            joined && leader_state.wait_for(LeaderState::is_known).await.is_ok()
         };
-        match tokio::time::timeout(within, both).await {
+        match tokio::time::timeout(timeout, wait_ready).await {
             Ok(true) => Ok(()),
-            _ => Err(ManagerError::NotReady { waited: within, reason: self.not_ready_reason() }),
+            _ => Err(ManagerError::NotReady { waited: timeout, reason: self.not_ready_reason() }),
         }
     }
 
@@ -360,23 +366,23 @@ impl Manager {
     }
 
     /// Looks for managers at these addresses, and goes on looking there for as long as it finds no way into the group.
-    pub async fn set_managers(&self, addrs: &[String]) -> Vec<Announced> {
+    pub async fn set_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
         let group = self.0.replica.group().borrow().clone();
         let targets = addrs.iter().map(Target::any).collect();
-        let told = self.0.announcer.tell(targets, &group).await;
-        self.0.remotes.name(addrs);
-        told
+        let results = self.0.announcer.announce(targets, &group).await;
+        self.0.remotes.add(addrs);
+        results
     }
 
     /// Another manager says where it is. Believed of members only, of whom the caller must have proved to be one.
-    pub fn heard(&self, caller: &Caller, addr: &str) -> Result<(), tonic::Status> {
+    pub fn handle_announcement(&self, caller: &Caller, addr: &str) -> Result<(), tonic::Status> {
         let cluster_id = self.0.credentials.identity().cluster_id.clone();
-        Authorizer::new(self.store(), cluster_id).judge(caller, Audience::Peers)?;
+        Authorizer::new(self.store(), cluster_id).authorize(caller, RequiredRole::Peers)?;
         let Caller::Node { node_id, .. } = caller else {
             return Err(tonic::Status::permission_denied("only managers say where they are"));
         };
-        let known = self.0.replica.group().borrow().iter().any(|m| m.node_id == *node_id);
-        if known && self.0.announcer.book.note(node_id, addr) {
+        let is_member = self.0.replica.group().borrow().iter().any(|m| m.node_id == *node_id);
+        if is_member && self.0.announcer.book.record(node_id, addr) {
             tracing::info!(manager = node_id, addr, "a manager has another address now");
         }
         Ok(())
@@ -384,7 +390,7 @@ impl Manager {
 
     /// Whether this manager votes, a leader is known, and it can serve.
     pub fn is_ready(&self) -> bool {
-        self.0.entry.borrow().is_none() && self.0.leader_state.borrow().is_known()
+        self.0.join_status.borrow().is_none() && self.0.leader_state.borrow().is_known()
     }
 
     /// Node id and address of the leader, if this manager or another leads. For `info`.
@@ -396,19 +402,21 @@ impl Manager {
     /// Node ids and addresses of all managers, this one among them.
     pub fn managers(&self) -> Vec<(String, String)> {
         let group = self.0.replica.group().borrow().clone();
-        let place = |m: Member| {
+        let id_and_addr = |m: Member| {
             let addr = self.0.announcer.book.address(&m);
             (m.node_id, addr)
         };
-        group.into_iter().map(place).collect()
+        group.into_iter().map(id_and_addr).collect()
     }
 
     /// Tells of each commit while this manager leads, until it is shut down. After a burst some may be left out.
-    pub async fn follow_as_leader(&self, mut tell: impl FnMut(&Commit)) {
+    pub async fn watch_leader_commits(&self, mut on_commit: impl FnMut(&Commit)) {
         let (mut events, cancel) = (self.store().subscribe(), self.0.cancel.clone());
         while let Some(next) = cancel.run_until_cancelled(events.next()).await {
             match next {
-                Ok(commit) if self.0.leader_state.borrow().services().is_some() => tell(&commit),
+                Ok(commit) if self.0.leader_state.borrow().services().is_some() => {
+                    on_commit(&commit)
+                }
                 Ok(_) => {}
                 Err(Lagged) => drop(events.resync()),
             }
@@ -416,30 +424,32 @@ impl Manager {
     }
 
     /// The cluster in numbers. Costs as much as there are tasks, and looks at the disk.
-    pub fn figures(&self) -> Figures {
+    pub fn metrics(&self) -> Metrics {
         let (replica, state) = (&self.0.replica, self.0.leader_state.borrow().clone());
-        let usage = state.services().map(|s| s.dispatcher.usage().of_services());
+        let usage = state.services().map(|s| s.dispatcher.usage().service_usage());
         let members = replica.members();
         let reachable = members.iter().filter(|member| member.reachable).count() as u64;
-        let raft = RaftFigures {
+        let raft = RaftMetrics {
             is_leader: usage.is_some(),
             members: members.len() as u64,
             reachable: usage.is_some().then_some(reachable),
-            replica: replica.figures(),
+            replica: replica.metrics(),
         };
-        Figures::of(&replica.store().view(), &usage.unwrap_or_default(), raft)
+        Metrics::collect(&replica.store().view(), &usage.unwrap_or_default(), raft)
     }
 
     /// What the managers come to without this one, as the leader sees them; without a leader, as this one does.
-    pub async fn departure(&self) -> Removal {
-        let own_id = self.0.credentials.identity().node_id.clone();
+    pub async fn quorum_impact(&self) -> Removal {
+        let local_id = self.0.credentials.identity().node_id.clone();
         let state = self.0.leader_state.borrow().clone();
         let members = match &state {
-            LeaderState::Remote { leader, .. } => managers::members_at(&self.0.peers, leader).await,
+            LeaderState::Remote { leader, .. } => {
+                managers::fetch_members(&self.0.peers, leader).await
+            }
             LeaderState::Local { .. } | LeaderState::Unknown => None,
         };
         let members = members.unwrap_or_else(|| self.0.replica.members());
-        Removal::of(&members, |m| m.member.node_id == own_id)
+        Removal::new(&members, |m| m.member.node_id == local_id)
     }
 
     /// The store as replicated here; it may lag behind the leader's.
@@ -454,10 +464,10 @@ impl Manager {
 
     /// Ends all requests and actors, hands leadership over if it can, and closes the store.
     pub async fn shutdown(&self) {
-        let leads = self.0.replica.leadership().borrow().is_leader;
-        if leads && self.0.replica.members().len() > 1 {
-            let handover = self.0.replica.transfer_leadership();
-            if let Ok(Err(error)) = tokio::time::timeout(HANDOVER, handover).await {
+        let is_leader = self.0.replica.leadership().borrow().is_leader;
+        if is_leader && self.0.replica.members().len() > 1 {
+            let transfer = self.0.replica.transfer_leadership();
+            if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
                 tracing::info!(%error, "leadership could not be handed over");
             }
         }

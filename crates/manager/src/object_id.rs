@@ -5,11 +5,11 @@ use aws_lc_rs::digest;
 use swarm_api::id;
 
 /// The id that belongs to a request: its name, or what is unique in it.
-pub fn of_request(bytes: &[u8]) -> String {
+pub fn from_request(bytes: &[u8]) -> String {
     let hash = digest::digest(&digest::SHA256, bytes);
-    let mut first = [0u8; 16];
-    first.copy_from_slice(&hash.as_ref()[..16]);
-    id::base36(u128::from_be_bytes(first), id::ID_LEN)
+    let mut prefix = [0u8; 16];
+    prefix.copy_from_slice(&hash.as_ref()[..16]);
+    id::base36(u128::from_be_bytes(prefix), id::ID_LEN)
 }
 
 #[cfg(test)]
@@ -17,9 +17,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_request_yields_one_object_id() {
-        assert_eq!(of_request(b"r1"), of_request(b"r1"));
-        assert_ne!(of_request(b"r1"), of_request(b"r2"));
-        assert_eq!(of_request(b"r1").len(), id::ID_LEN);
+    fn id_is_deterministic_per_request() {
+        assert_eq!(from_request(b"r1"), from_request(b"r1"));
+        assert_ne!(from_request(b"r1"), from_request(b"r2"));
+        assert_eq!(from_request(b"r1").len(), id::ID_LEN);
     }
 }

@@ -18,10 +18,10 @@ mod explain;
 pub(crate) mod job;
 mod orchestrate;
 mod pass;
-mod place;
 pub(crate) mod rebalance;
 pub(crate) mod revision;
 mod runner;
+mod schedule;
 mod simulate;
 mod slot;
 #[cfg(test)]
@@ -36,10 +36,10 @@ use swarm_raft_store::View;
 pub(crate) use allocate::{host_routes, usage};
 pub(crate) use connect::Connector;
 pub(crate) use explain::explain;
-pub(crate) use orchestrate::global::is_served;
+pub(crate) use orchestrate::global::should_have_task;
 pub use pass::plan::Plan;
-pub(crate) use rebalance::{Relocation, relocate, relocations};
-pub use runner::{ReconcileError, run, run_by};
+pub(crate) use rebalance::{Relocation, plan_relocations, relocate};
+pub use runner::{ReconcileError, run, run_with_clock};
 pub(crate) use simulate::simulate;
 
 use orchestrate::depends_on;
@@ -51,11 +51,11 @@ use pass::scope::Scope;
 /// Decides over the whole view. `now_ns` is the time of the transaction that the plan goes into, nanoseconds since the
 /// epoch; `ids` names new tasks.
 pub fn decide(view: &View, now_ns: i64, ids: &mut impl FnMut() -> String) -> Plan {
-    decide_within(&PassCache::of(view), now_ns, ids, &Scope::everything())
+    decide_in_scope(&PassCache::new(view), now_ns, ids, &Scope::full())
 }
 
 /// Decides over what is in scope, on the view that `cache` follows.
-fn decide_within(
+fn decide_in_scope(
     cache: &PassCache,
     now: i64,
     ids: &mut dyn FnMut() -> String,
@@ -64,27 +64,28 @@ fn decide_within(
     let view = cache.view();
     let mut owned = Pass::new(cache, now, ids);
     let pass = &mut owned;
-    if scope.everything || scope.networks {
+    if scope.full || scope.networks {
         allocate::allocate_networks(pass);
     }
     let mut services = scope.services(view);
     let mut nodes = scope.nodes(view);
-    for node_id in scope.suspects(view) {
+    for node_id in scope.nodes_to_enforce(view) {
         orchestrate::enforce::enforce(pass, &node_id, &mut services);
     }
     let (wakes, postponed) = orchestrate_all(pass, services);
     let mut pools = None;
-    let waiting = place::place_waiting(pass, &mut pools, wakes.keys().cloned());
-    let lack = pass.tasks.values().flatten().filter(|task| allocate::lacks_network(pass, task));
-    nodes.extend(lack.map(|task| task.node_id.clone()));
+    let waiting = schedule::schedule_pending(pass, &mut pools, wakes.keys().cloned());
+    let unattached =
+        pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
+    nodes.extend(unattached.map(|task| task.node_id.clone()));
     nodes.iter().for_each(|node_id| allocate::attach_node(pass, &mut pools, node_id));
-    if scope.everything || scope.networks || !nodes.is_empty() {
+    if scope.full || scope.networks || !nodes.is_empty() {
         allocate::release_networks(pass);
     }
-    let looked_at = || wakes.keys().filter_map(|id| pass.service(id));
-    let held = looked_at().filter(|s| depends_on::is_held(s)).map(|s| s.id.clone()).collect();
-    let settled = looked_at().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
-    Plan { wakes, waiting, held, settled, postponed, ..Plan::of(owned) }
+    let visited = || wakes.keys().filter_map(|id| pass.service(id));
+    let blocked = visited().filter(|s| depends_on::is_blocked(s)).map(|s| s.id.clone()).collect();
+    let settled = visited().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
+    Plan { wakes, waiting, blocked, settled, postponed, ..Plan::from_pass(owned) }
 }
 
 /// Orchestrates services, the important ones first. Returns when to look again at each, and those for which there was no room
@@ -98,7 +99,7 @@ fn orchestrate_all(
     services.sort_by_key(|id| Reverse(pass.service(id).map(Service::priority)));
     let mut wakes = BTreeMap::new();
     let mut services = services.into_iter();
-    while pass.room() > 0
+    while pass.remaining_capacity() > 0
         && let Some(id) = services.next()
     {
         let wake = orchestrate::orchestrate(pass, &id).earliest();

@@ -24,9 +24,9 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Tasks whose usage a leader hears of per second: with more than a hundred thousand, nodes measure theirs less often.
 const TASKS_PER_SECOND: u32 = 20_000;
 /// After so many periods, what a node told last is no longer true.
-const TRUE_FOR: u32 = 3;
+const EXPIRY_PERIODS: u32 = 3;
 /// So many nodes, and as many services, have a history: 13 KB each. Of the others only the present is known.
-const HISTORIES_MAX: usize = 5_000;
+const MAX_HISTORIES: usize = 5_000;
 
 /// Time between two measurements of the nodes.
 pub fn period(view: &View) -> Duration {
@@ -42,16 +42,16 @@ pub struct UsageRecords(Arc<Mutex<Records>>);
 #[derive(Clone, Debug, Default)]
 struct Records {
     /// What each node told last.
-    told: HashMap<String, Arc<Told>>,
+    reports: HashMap<String, Arc<NodeReport>>,
     /// The sums of each service's tasks.
     services: BTreeMap<String, UsageSample>,
-    histories_of_nodes: BTreeMap<String, Arc<History>>,
-    histories_of_services: BTreeMap<String, Arc<History>>,
+    node_histories: BTreeMap<String, Arc<History>>,
+    service_histories: BTreeMap<String, Arc<History>>,
 }
 
 #[derive(Debug)]
-struct Told {
-    until: Instant,
+struct NodeReport {
+    expires_at: Instant,
     node: UsageSample,
     /// By task, with the service.
     tasks: BTreeMap<String, (String, TaskUsage)>,
@@ -59,7 +59,7 @@ struct Told {
 
 impl UsageRecords {
     /// Notes what a node told at `now` of itself and of its own tasks. What it says of others does not count.
-    pub fn note(
+    pub fn add_report(
         &self,
         view: &View,
         node_id: &str,
@@ -67,64 +67,68 @@ impl UsageRecords {
         node: UsageSample,
         tasks: Vec<TaskUsage>,
     ) {
-        let own = |usage: TaskUsage| {
+        let if_assigned = |usage: TaskUsage| {
             let task = view.get::<Task>(&usage.task_id).filter(|task| task.node_id == node_id)?;
             Some((task.id.clone(), (task.service_id.clone(), usage)))
         };
-        let tasks = tasks.into_iter().filter_map(own).collect();
-        let node = UsageSample { at: Some(from_nanos(now)), ..node };
-        let told = Told { until: Instant::now() + period(view) * TRUE_FOR, node, tasks };
-        self.0.lock().told.insert(node_id.to_owned(), Arc::new(told));
+        let tasks = tasks.into_iter().filter_map(if_assigned).collect();
+        let node = UsageSample { timestamp: Some(from_nanos(now)), ..node };
+        let report =
+            NodeReport { expires_at: Instant::now() + period(view) * EXPIRY_PERIODS, node, tasks };
+        self.0.lock().reports.insert(node_id.to_owned(), Arc::new(report));
     }
 
     /// Billionths of a CPU by task, for those tasks of these services that were told of lately.
     pub fn loads(&self, services: &BTreeSet<&str>) -> BTreeMap<String, u64> {
         let (records, now) = (self.0.lock(), Instant::now());
-        let told = records.told.values().filter(|told| told.until > now);
-        let tasks = told.flat_map(|told| told.tasks.values());
-        let wanted = tasks.filter(|(service, _)| services.contains(service.as_str()));
-        wanted.map(|(_, usage)| (usage.task_id.clone(), usage.nano_cpus)).collect()
+        let report = records.reports.values().filter(|report| report.expires_at > now);
+        let tasks = report.flat_map(|report| report.tasks.values());
+        let selected = tasks.filter(|(service, _)| services.contains(service.as_str()));
+        selected.map(|(_, usage)| (usage.task_id.clone(), usage.nano_cpus)).collect()
     }
 
     /// Writes down what is used at `now`, and forgets what is gone.
     fn record(&self, view: &View, now: i64) {
         let mut records = self.0.lock();
-        let Records { told, services, histories_of_nodes, histories_of_services } = &mut *records;
-        let moment = Instant::now();
-        told.retain(|id, told| told.until > moment && view.get::<Node>(id).is_some());
-        *services = sums(told.values().map(Arc::as_ref), now);
-        histories_of_nodes.retain(|id, _| view.get::<Node>(id).is_some());
-        histories_of_services.retain(|id, _| view.get::<Service>(id).is_some());
-        for (id, told) in told {
-            push(histories_of_nodes, id, &told.node);
+        let Records { reports: report, services, node_histories, service_histories } =
+            &mut *records;
+        let instant = Instant::now();
+        report.retain(|id, report| report.expires_at > instant && view.get::<Node>(id).is_some());
+        *services = sums(report.values().map(Arc::as_ref), now);
+        node_histories.retain(|id, _| view.get::<Node>(id).is_some());
+        service_histories.retain(|id, _| view.get::<Service>(id).is_some());
+        for (id, report) in report {
+            push(node_histories, id, &report.node);
         }
         for (id, sum) in services {
-            push(histories_of_services, id, sum);
+            push(service_histories, id, sum);
         }
     }
 
     /// Answers with what is known at `now`.
-    pub fn answer(&self, request: &GetUsageRequest, now: i64) -> GetUsageResponse {
+    pub fn query(&self, request: &GetUsageRequest, now: i64) -> GetUsageResponse {
         // Heartbeats need this lock, so the response is built from a snapshot.
         let records = self.0.lock().clone();
-        let back = request.back.as_ref().map(to_std);
-        let from = back.map(|back| from_nanos(now).seconds.saturating_sub_unsigned(back.as_secs()));
-        let nodes = records.told.iter().map(|(id, told)| (id.clone(), told.node)).collect();
-        let tasks = records.told.values().filter(|_| request.tasks);
-        let task = |told: &Told, usage: &TaskUsage| UsageSeries {
+        let window = request.window.as_ref().map(to_std);
+        let from =
+            window.map(|window| from_nanos(now).seconds.saturating_sub_unsigned(window.as_secs()));
+        let nodes = records.reports.iter().map(|(id, report)| (id.clone(), report.node)).collect();
+        let tasks = records.reports.values().filter(|_| request.include_tasks);
+        let task = |report: &NodeReport, usage: &TaskUsage| UsageSeries {
             id: usage.task_id.clone(),
-            samples: vec![UsageSample { at: told.node.at, ..sample_of(usage) }],
+            samples: vec![UsageSample { timestamp: report.node.timestamp, ..task_sample(usage) }],
         };
-        let tasks = tasks.flat_map(|told| told.tasks.values().map(|(_, usage)| task(told, usage)));
+        let tasks =
+            tasks.flat_map(|report| report.tasks.values().map(|(_, usage)| task(report, usage)));
         GetUsageResponse {
-            nodes: series(&nodes, &records.histories_of_nodes, from),
-            services: series(&records.services, &records.histories_of_services, from),
+            nodes: series(&nodes, &records.node_histories, from),
+            services: series(&records.services, &records.service_histories, from),
             tasks: tasks.collect(),
         }
     }
 
     /// The present usage of services by their ids.
-    pub fn of_services(&self) -> BTreeMap<String, UsageSample> {
+    pub fn service_usage(&self) -> BTreeMap<String, UsageSample> {
         self.0.lock().services.clone()
     }
 }
@@ -132,34 +136,37 @@ impl UsageRecords {
 fn push(histories: &mut BTreeMap<String, Arc<History>>, id: &str, sample: &UsageSample) {
     if let Some(history) = histories.get_mut(id) {
         Arc::make_mut(history).push(sample);
-    } else if histories.len() < HISTORIES_MAX {
+    } else if histories.len() < MAX_HISTORIES {
         Arc::make_mut(histories.entry(id.to_owned()).or_default()).push(sample);
     }
 }
 
-fn sample_of(usage: &TaskUsage) -> UsageSample {
+fn task_sample(usage: &TaskUsage) -> UsageSample {
     UsageSample {
         nano_cpus: usage.nano_cpus,
         memory_bytes: usage.memory_bytes,
-        received_rate: usage.received_rate,
-        sent_rate: usage.sent_rate,
+        rx_rate: usage.rx_rate,
+        tx_rate: usage.tx_rate,
         ..UsageSample::default()
     }
 }
 
 /// What each service's tasks use together.
-fn sums<'a>(told: impl Iterator<Item = &'a Told>, now: i64) -> BTreeMap<String, UsageSample> {
+fn sums<'a>(
+    reports: impl Iterator<Item = &'a NodeReport>,
+    now: i64,
+) -> BTreeMap<String, UsageSample> {
     let mut sums: HashMap<&str, UsageSample> = HashMap::new();
-    for (service, usage) in told.flat_map(|told| told.tasks.values()) {
+    for (service, usage) in reports.flat_map(|report| report.tasks.values()) {
         let sum = sums.entry(service).or_default();
         // A node may say anything.
         sum.nano_cpus = sum.nano_cpus.saturating_add(usage.nano_cpus);
         sum.memory_bytes = sum.memory_bytes.saturating_add(usage.memory_bytes);
-        sum.received_rate = sum.received_rate.saturating_add(usage.received_rate);
-        sum.sent_rate = sum.sent_rate.saturating_add(usage.sent_rate);
+        sum.rx_rate = sum.rx_rate.saturating_add(usage.rx_rate);
+        sum.tx_rate = sum.tx_rate.saturating_add(usage.tx_rate);
     }
-    let at = Some(from_nanos(now));
-    sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { at, ..sum })).collect()
+    let timestamp = Some(from_nanos(now));
+    sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { timestamp, ..sum })).collect()
 }
 
 /// Everything since `from`, in seconds since 1970, or only the newest samples.
@@ -169,18 +176,22 @@ fn series(
     from: Option<i64>,
 ) -> Vec<UsageSeries> {
     let Some(from) = from else {
-        let alone = |(id, sample): (&String, &UsageSample)| (id.clone(), vec![*sample]);
-        return newest.iter().map(alone).map(|(id, samples)| UsageSeries { id, samples }).collect();
+        let single = |(id, sample): (&String, &UsageSample)| (id.clone(), vec![*sample]);
+        return newest
+            .iter()
+            .map(single)
+            .map(|(id, samples)| UsageSeries { id, samples })
+            .collect();
     };
     let ids: BTreeSet<&String> = newest.keys().chain(histories.keys()).collect();
-    let known = ids.into_iter().map(|id| {
-        let mut samples = histories.get(id).map(|known| known.since(from)).unwrap_or_default();
+    let series = ids.into_iter().map(|id| {
+        let mut samples = histories.get(id).map(|history| history.since(from)).unwrap_or_default();
         if samples.is_empty() {
             samples.extend(newest.get(id));
         }
         UsageSeries { id: id.clone(), samples }
     });
-    known.filter(|series| !series.samples.is_empty()).collect()
+    series.filter(|series| !series.samples.is_empty()).collect()
 }
 
 /// Keeps the records until cancelled.
@@ -203,7 +214,7 @@ mod tests {
     /// A store with the node `n`, which has the tasks `t1` and `t2` of the service `web`, and a task `other` elsewhere.
     fn store() -> Store {
         let store = Store::standalone();
-        let made = store.transact(0, |tx| {
+        let result = store.transact(0, |tx| {
             tx.create(Node { id: "n".into(), ..Node::default() })?;
             tx.create(Service { id: "web".into(), ..Service::default() })?;
             for (id, node) in [("t1", "n"), ("t2", "n"), ("other", "m")] {
@@ -212,54 +223,65 @@ mod tests {
             }
             Ok::<_, StoreError>(())
         });
-        block_on(made).unwrap();
+        block_on(result).unwrap();
         store
     }
 
-    fn uses(id: &str, nano_cpus: u64) -> TaskUsage {
+    fn task_usage(id: &str, nano_cpus: u64) -> TaskUsage {
         TaskUsage { task_id: id.into(), nano_cpus, memory_bytes: 10, ..TaskUsage::default() }
     }
 
-    fn ask(records: &UsageRecords, back: Option<u64>, now: i64) -> GetUsageResponse {
-        let back = back.map(|seconds| to_proto(Duration::from_secs(seconds)));
-        records.answer(&GetUsageRequest { back, tasks: true }, now)
+    fn query(records: &UsageRecords, window: Option<u64>, now: i64) -> GetUsageResponse {
+        let window = window.map(|seconds| to_proto(Duration::from_secs(seconds)));
+        records.query(&GetUsageRequest { window, include_tasks: true }, now)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_service_uses_what_its_tasks_use_until_their_node_falls_silent() {
+    async fn sums_task_usage_until_report_expires() {
         let (store, records) = (store(), UsageRecords::default());
         let view = store.view();
         let node = UsageSample { nano_cpus: 9, ..UsageSample::default() };
-        let tasks = vec![uses("t1", 3), uses("t2", 4), uses("other", 100), uses("nobody", 100)];
-        records.note(&view, "n", SECOND, node, tasks);
+        let tasks = vec![
+            task_usage("t1", 3),
+            task_usage("t2", 4),
+            task_usage("other", 100),
+            task_usage("nobody", 100),
+        ];
+        records.add_report(&view, "n", SECOND, node, tasks);
         records.record(&view, 2 * SECOND);
-        let known = ask(&records, None, 2 * SECOND);
-        assert_eq!(known.services[0].samples[0].nano_cpus, 7);
-        assert_eq!(known.services[0].samples[0].memory_bytes, 20);
-        assert_eq!((known.nodes[0].samples[0].nano_cpus, known.tasks.len()), (9, 2));
+        let response = query(&records, None, 2 * SECOND);
+        assert_eq!(response.services[0].samples[0].nano_cpus, 7);
+        assert_eq!(response.services[0].samples[0].memory_bytes, 20);
+        assert_eq!((response.nodes[0].samples[0].nano_cpus, response.tasks.len()), (9, 2));
         let scaled = BTreeSet::from(["web"]);
         assert_eq!(records.loads(&scaled), BTreeMap::from([("t1".into(), 3), ("t2".into(), 4)]));
         assert!(records.loads(&BTreeSet::from(["api"])).is_empty());
 
-        tokio::time::advance(PERIOD * TRUE_FOR).await;
+        tokio::time::advance(PERIOD * EXPIRY_PERIODS).await;
         assert!(records.loads(&scaled).is_empty());
         records.record(&view, 20 * SECOND);
-        assert!(ask(&records, None, 20 * SECOND).services.is_empty());
-        assert_eq!(ask(&records, Some(60), 20 * SECOND).services[0].samples.len(), 1);
-        assert!(ask(&records, Some(5), 20 * SECOND).services.is_empty());
+        assert!(query(&records, None, 20 * SECOND).services.is_empty());
+        assert_eq!(query(&records, Some(60), 20 * SECOND).services[0].samples.len(), 1);
+        assert!(query(&records, Some(5), 20 * SECOND).services.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_removed_is_forgotten() {
+    async fn drops_records_of_removed_objects() {
         let (store, records) = (store(), UsageRecords::default());
-        records.note(&store.view(), "n", 0, UsageSample::default(), vec![uses("t1", 3)]);
+        records.add_report(
+            &store.view(),
+            "n",
+            0,
+            UsageSample::default(),
+            vec![task_usage("t1", 3)],
+        );
         records.record(&store.view(), SECOND);
-        let removed = store.transact(0, |tx| {
+        let result = store.transact(0, |tx| {
             tx.remove::<Service>("web")?;
             tx.remove::<Node>("n")
         });
-        removed.await.unwrap();
+        result.await.unwrap();
         records.record(&store.view(), 2 * SECOND);
-        assert_eq!(ask(&records, Some(60), 2 * SECOND), GetUsageResponse::default());
+        assert_eq!(query(&records, Some(60), 2 * SECOND), GetUsageResponse::default());
     }
 }

@@ -63,24 +63,24 @@ pub fn parse(text: &str, interfaces: &[Interface]) -> Result<SocketAddr, Address
         }
         None => (text, DEFAULT_PORT),
     };
-    let own: Vec<IpAddr> =
+    let addrs: Vec<IpAddr> =
         interfaces.iter().filter(|(n, _)| n == name).map(|(_, ip)| *ip).collect();
-    let v4: Vec<&IpAddr> = own.iter().filter(|ip| ip.is_ipv4()).collect();
-    match (own.as_slice(), v4.as_slice()) {
+    let v4: Vec<&IpAddr> = addrs.iter().filter(|ip| ip.is_ipv4()).collect();
+    match (addrs.as_slice(), v4.as_slice()) {
         ([], _) => Err(AddressError::Unknown(text.to_owned())),
         ([ip], _) => Ok(SocketAddr::new(*ip, port)),
         (_, [ip]) => Ok(SocketAddr::new(**ip, port)),
-        _ => Err(AddressError::Interface { name: name.to_owned(), count: own.len() }),
+        _ => Err(AddressError::Interface { name: name.to_owned(), count: addrs.len() }),
     }
 }
 
 /// The address that other nodes are told: `given`, else the one to listen on if it is specific, else the host's only one.
 pub fn advertised(
-    given: Option<&str>,
+    explicit: Option<&str>,
     listen: SocketAddr,
     interfaces: &[Interface],
 ) -> Result<SocketAddr, AddressError> {
-    if let Some(text) = given {
+    if let Some(text) = explicit {
         let address = parse(text, interfaces)?;
         if address.ip().is_unspecified() {
             return Err(AddressError::Unspecified(address.ip()));
@@ -97,8 +97,8 @@ pub fn advertised(
     match candidates.as_slice() {
         [] => Err(AddressError::None),
         [ip] => Ok(SocketAddr::new(*ip, listen.port())),
-        many => {
-            let list: Vec<String> = many.iter().map(IpAddr::to_string).collect();
+        multiple => {
+            let list: Vec<String> = multiple.iter().map(IpAddr::to_string).collect();
             Err(AddressError::Ambiguous(list.join(", ")))
         }
     }
@@ -116,14 +116,14 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_stands_for_its_address() {
+    fn resolves_interface_name_to_address() {
         assert_eq!(parse("eth0", &host()).unwrap().to_string(), "192.0.2.1:2377");
         assert_eq!(parse("eth1:99", &host()).unwrap().to_string(), "198.51.100.1:99");
         assert!(matches!(parse("eth9", &host()), Err(AddressError::Unknown(_))));
     }
 
     #[test]
-    fn several_addresses_must_be_chosen_from() {
+    fn autodetection_requires_exactly_one_address() {
         let any = "0.0.0.0:2377".parse().unwrap();
         assert!(matches!(advertised(None, any, &host()), Err(AddressError::Ambiguous(_))));
         let one = advertised(None, any, &host()[..1]).unwrap();
@@ -132,10 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn an_advertised_address_takes_the_listening_port_and_may_not_be_any() {
+    fn advertised_address_uses_listen_port_and_rejects_wildcard() {
         let any = "0.0.0.0:4000".parse().unwrap();
-        let given = advertised(Some("eth1"), any, &host()).unwrap();
-        assert_eq!(given.to_string(), "198.51.100.1:4000");
+        let actual = advertised(Some("eth1"), any, &host()).unwrap();
+        assert_eq!(actual.to_string(), "198.51.100.1:4000");
         assert!(advertised(Some("0.0.0.0"), any, &host()).is_err());
     }
 }

@@ -51,17 +51,17 @@ pub struct Args {
     pub cgroup_parent: String,
     /// The shim binary (default: swarmd-shim beside swarmd)
     #[arg(long)]
-    pub shim: Option<PathBuf>,
-    /// The program that carries encrypted networks (default: swarmd-tunnel beside swarmd)
+    pub shim_path: Option<PathBuf>,
+    /// The program that carries encrypted networks (default: swarmd-wireguard beside swarmd)
     #[arg(long)]
-    pub tunnel: Option<PathBuf>,
-    /// The program that answers containers' questions for names (default: swarmd-names beside swarmd)
+    pub wireguard_path: Option<PathBuf>,
+    /// The program that answers containers' questions for names (default: swarmd-dns beside swarmd)
     #[arg(long)]
-    pub names: Option<PathBuf>,
+    pub dns_path: Option<PathBuf>,
     /// The program that keeps the sockets of Docker's API while swarmd is restarted (default: swarmd-sockets
     /// beside swarmd)
     #[arg(long)]
-    pub sockets: Option<PathBuf>,
+    pub sockets_path: Option<PathBuf>,
     /// Where Docker's API is also served, besides docker.sock in the folder of --run-dir, unless another engine
     /// has that path: PATH, or PATH,read-only for those who may only look (repeatable)
     #[arg(long, value_name = "PATH")]
@@ -83,7 +83,7 @@ pub struct Args {
     pub otlp: Option<String>,
     /// Where the web page is served, with TLS, to clients that 'swarmctl client create' made: ADDRESS:PORT, then
     /// ,name=NAME for each further name or address by which browsers reach this host. Needs a manager
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = docker_api::page_port)]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = docker_api::parse_ui_addr)]
     pub ui_addr: Option<PortArg>,
     /// Label of this engine, for constraints on engine.labels (KEY=VALUE, repeatable)
     #[arg(long = "label", value_parser = parse_label)]
@@ -118,12 +118,12 @@ pub struct Args {
     #[arg(long)]
     pub force_new_cluster: bool,
     #[command(subcommand)]
-    pub verb: Option<Verb>,
+    pub command: Option<Command>,
 }
 
 /// Commands that need no daemon. Users run them through swarmctl.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// Recover a cluster on this node
     #[command(hide = true)]
     Recover(RecoverArgs),
@@ -182,9 +182,10 @@ impl Args {
 
     /// The ports on which other machines are answered, besides that of the cluster.
     pub fn client_ports(&self) -> Vec<u32> {
-        let pages = self.docker_api_tcp.iter().chain(&self.ui_addr).map(|port| port.address);
-        let all = pages.chain(self.metrics_addr).filter(|address| !address.ip().is_loopback());
-        all.map(|address| address.port().into()).collect()
+        let addresses = self.docker_api_tcp.iter().chain(&self.ui_addr).map(|port| port.address);
+        let remote =
+            addresses.chain(self.metrics_addr).filter(|address| !address.ip().is_loopback());
+        remote.map(|address| address.port().into()).collect()
     }
 
     /// Returns the additional certificate names of the API and UI ports.
@@ -208,13 +209,13 @@ impl Args {
     }
 
     /// The path of a program of the daemon's: `given` by `flag`, or `name` beside the daemon's own.
-    pub fn program(
+    pub fn helper_path(
         &self,
-        given: Option<&PathBuf>,
+        explicit: Option<&PathBuf>,
         name: &str,
         flag: &str,
     ) -> anyhow::Result<PathBuf> {
-        let path = match given {
+        let path = match explicit {
             Some(path) => path.clone(),
             None => std::env::current_exe()?.with_file_name(name),
         };

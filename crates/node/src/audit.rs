@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use swarm_agent::session_state::{Connection, SessionState};
 use swarm_api::audit_client::AuditClient;
-use swarm_api::time::nanos_of;
-use swarm_api::{Deed, ReportDeedsRequest};
+use swarm_api::time::unix_nanos;
+use swarm_api::{AuditEvent, ReportAuditEventsRequest};
 use swarm_ca::Caller;
 use swarm_manager::identity::authorize::{Effect, effect};
 use swarm_manager::{PendingEvent, Recorder};
@@ -18,7 +18,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 
 /// Interval between reports, and between retries.
-const INTERVAL: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a call waits for its event to be reported first. A node must be able to leave without a manager.
@@ -40,8 +40,8 @@ impl NodeAudit {
     }
 
     /// Queues an event. Never blocks.
-    pub fn record(&self, event: Deed) {
-        self.recorder.note(event);
+    pub fn record(&self, event: AuditEvent) {
+        self.recorder.record(event);
     }
 
     /// Starts the event of a call to a node-local service, if its rule requires one.
@@ -76,38 +76,38 @@ impl NodeAudit {
         // The object defaults to the node itself.
         let node = session.message.as_ref().and_then(|message| message.node.as_ref());
         let object = node.map_or_else(|| "node".into(), |node| format!("node {}", node.hostname()));
-        let origin = Deed { user, object, ..Deed::default() };
-        self.recorder.begin(request, origin, nanos_of(SystemTime::now()))
+        let origin = AuditEvent { user, object, ..AuditEvent::default() };
+        self.recorder.begin(request, origin, unix_nanos(SystemTime::now()))
     }
 
     /// Reports events until dropped.
     pub async fn run(mut self) {
         loop {
-            self.recorder.news().await;
+            self.recorder.wait_for_events().await;
             let connected = self.session.wait_for(|state| state.connection.is_some());
             let _ = timeout(SESSION_TIMEOUT, connected).await;
             let state = self.session.borrow().clone();
             if let Some(connection) = state.connection {
-                if self.report(connection, REPORT_TIMEOUT).await && self.recorder.has_page() {
+                if self.report(connection, REPORT_TIMEOUT).await && self.recorder.has_full_batch() {
                     continue;
                 }
             } else if state.message.is_none() {
-                while !self.recorder.take().0.is_empty() {}
+                while !self.recorder.take_batch().0.is_empty() {}
             }
-            sleep(INTERVAL).await;
+            sleep(REPORT_INTERVAL).await;
         }
     }
 
     /// Reports one batch. Returns `false`, with the batch queued again, if no manager accepted it within `limit`.
     async fn report(&self, connection: Connection, limit: Duration) -> bool {
-        let (deeds, lost) = self.recorder.take();
-        let request = ReportDeedsRequest { deeds: deeds.clone(), lost };
+        let (events, dropped) = self.recorder.take_batch();
+        let request = ReportAuditEventsRequest { events: events.clone(), dropped };
         let result =
-            timeout(limit, AuditClient::new(connection.channel).report_deeds(request)).await;
+            timeout(limit, AuditClient::new(connection.channel).report_audit_events(request)).await;
         let is_accepted = matches!(result, Ok(Ok(_)));
         if !is_accepted {
             tracing::debug!(?result, "could not report audit events");
-            self.recorder.put_back(deeds, lost);
+            self.recorder.requeue(events, dropped);
         }
         is_accepted
     }

@@ -12,17 +12,17 @@ use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::volumes_server::VolumesServer;
 use swarm_budget::{Budgets, Pool};
-use swarm_containers::{Containers, ContainersConfig};
 use swarm_engine::{ContainerState, Phase};
 use swarm_overlay_net::NodeNet;
+use swarm_standalone::{Containers, ContainersConfig};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::args::Args;
-use crate::docker::{DockerApi, keep_certificate};
+use crate::attachments::{ClusterAttachments, handle_revocations};
+use crate::docker::{DockerApi, spawn_certificate_renewer};
 use crate::engine_service::EngineService;
-use crate::guests::{Visits, follow_losses};
-use crate::host::{Host, NAMES_OF_USERS};
+use crate::host::{Host, STANDALONE_DNS_DIR};
 use crate::image_gc;
 use crate::membership::Membership;
 use crate::metrics;
@@ -44,16 +44,16 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let routes = local_routes(&host, &membership);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
-    let router = router.counted_by(host.tally.clone()).audited_by(host.audit.clone());
+    let router = router.with_metrics(host.rpc_metrics.clone()).with_audit(host.audit.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(host.audit.clone().run()));
-    let containers = users_containers(&host).await.context("containers of this host's users")?;
+    let containers =
+        open_standalone_containers(&host).await.context("containers of this host's users")?;
     containers.resume().await;
-    let losses = follow_losses(host.guests.clone(), containers.clone());
-    tokio::spawn(cancel.clone().run_until_cancelled_owned(losses));
-    let cleaning =
-        image_gc::run(host.engine.clone(), host.args.image_gc, host.args.state_dir.clone());
-    tokio::spawn(cancel.clone().run_until_cancelled_owned(cleaning));
-    keep_certificate(&host);
+    let revocations = handle_revocations(host.attachments.clone(), containers.clone());
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(revocations));
+    let gc = image_gc::run(host.engine.clone(), host.args.image_gc, host.args.state_dir.clone());
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(gc));
+    spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;
     let docker = DockerApi::serve(&host, router.clone(), containers.clone()).await?;
     ui::serve(&host, router.clone()).await?;
@@ -63,7 +63,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     tracing::info!(socket = %path.display(), "swarmd is up");
     let relocation = tokio::spawn({
         let membership = membership.clone();
-        async move { membership.follow_host_addresses().await }
+        async move { membership.watch_host_addresses().await }
     });
     let mut fatal = host.fatal.subscribe();
     let reason = tokio::select! {
@@ -71,8 +71,9 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
         Ok(reason) = fatal.wait_for(Option::is_some) => reason.clone(),
     };
     cancel.cancel();
-    let runs = |container: &ContainerState| container.phase == Phase::Running;
-    let has_containers = membership.member().await.is_some() || host.engine.list().iter().any(runs);
+    let is_running = |container: &ContainerState| container.phase == Phase::Running;
+    let has_containers =
+        membership.member().await.is_some() || host.engine.list().iter().any(is_running);
     membership.stop().await;
     relocation.await.context("follow the host's addresses")?;
     serving.await.context("local socket")?;
@@ -86,20 +87,21 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
 }
 
 /// Takes over the containers that belong to no task.
-async fn users_containers(host: &Arc<Host>) -> Result<Containers> {
-    let of_net = host.clone();
+async fn open_standalone_containers(host: &Arc<Host>) -> Result<Containers> {
+    let net_host = host.clone();
     let net = move || -> BoxFuture<'static, Result<NodeNet, String>> {
-        let host = of_net.clone();
+        let host = net_host.clone();
         // The agent uses the same data plane, so its tasks must not start on an API pool.
         let runtime = host.budgets.runtime(Pool::Cluster).clone();
-        let opening = async move { network::of_host(&host).await.map_err(|e| format!("{e:#}")) };
+        let opening =
+            async move { network::open_for_host(&host).await.map_err(|e| format!("{e:#}")) };
         Box::pin(async move { runtime.spawn(opening).await.map_err(|e| e.to_string())? })
     };
     let config = ContainersConfig {
         engine: host.engine.clone(),
         net: Box::new(net),
-        names: network::names(host, NAMES_OF_USERS)?,
-        cluster: Box::new(Visits(host.guests.clone())),
+        dns: network::dns_config(host, STANDALONE_DNS_DIR)?,
+        cluster: Box::new(ClusterAttachments(host.attachments.clone())),
         networks: host.args.state_dir.join("networks"),
         resolv_conf: "/etc/resolv.conf".into(),
         cancel: host.cancel.clone(),
@@ -108,8 +110,11 @@ async fn users_containers(host: &Arc<Host>) -> Result<Containers> {
 }
 
 fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
-    let images =
-        ImageService::new(host.engine.clone(), fetcher_of(membership), host.session.subscribe());
+    let images = ImageService::new(
+        host.engine.clone(),
+        fetcher_source(membership),
+        host.session.subscribe(),
+    );
     let engine = EngineService::for_users(host.docker.clone(), host.session.subscribe());
     let mut routes = Routes::builder();
     routes
@@ -124,7 +129,7 @@ fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
 }
 
 /// Gives the image fetcher of whatever membership there is when it is asked for.
-fn fetcher_of(membership: &Arc<Membership>) -> FetcherSource {
+fn fetcher_source(membership: &Arc<Membership>) -> FetcherSource {
     let membership = membership.clone();
     Arc::new(move || membership.try_member().map(|member| member.fetcher()))
 }

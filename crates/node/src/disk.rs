@@ -7,29 +7,30 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use swarm_api::DiskRoom;
-use swarm_api::disk_room;
-use swarm_room::{Level, Room, refill};
+use swarm_api::DiskPressure;
+use swarm_api::disk_pressure;
+use swarm_disk::{DiskSpace, Level, refill};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Time between two looks at the disks: short enough to see a disk that fills by 100 MB a second before it is full.
-const INTERVAL: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Watches the disks of these folders until cancelled. The receiver has the room of the disk with the least.
-pub fn watch(folders: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<DiskRoom> {
-    let (sender, receiver) = watch::channel(DiskRoom::default());
+pub fn watch(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<DiskPressure> {
+    let (sender, receiver) = watch::channel(DiskPressure::default());
     tokio::spawn(async move {
-        let mut known: Option<Room> = None;
+        let mut reported: Option<DiskSpace> = None;
         loop {
-            let folders = folders.clone();
-            let least = tokio::task::spawn_blocking(move || look(&folders)).await.ok().flatten();
-            if let Some(room) = least.filter(|room| is_worth_telling(known.as_ref(), room)) {
-                log_change(known.as_ref(), &room);
-                sender.send_replace(message(&room));
-                known = Some(room);
+            let dirs = dirs.clone();
+            let fullest =
+                tokio::task::spawn_blocking(move || check_disks(&dirs)).await.ok().flatten();
+            if let Some(space) = fullest.filter(|space| should_report(reported.as_ref(), space)) {
+                log_change(reported.as_ref(), &space);
+                sender.send_replace(to_proto(&space));
+                reported = Some(space);
             }
-            if cancel.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
+            if cancel.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
                 return;
             }
         }
@@ -38,56 +39,58 @@ pub fn watch(folders: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receive
 }
 
 /// The room of the fullest disk. Refills reserves where there is room again.
-fn look(folders: &[PathBuf]) -> Option<Room> {
+fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     let mut disks = BTreeMap::new();
-    for folder in folders {
+    for dir in dirs {
         // A folder that does not exist yet will be on the disk of another one, or be mounted before it is used.
-        if let Ok(there) = folder.metadata() {
-            disks.entry(there.dev()).or_insert(folder);
+        if let Ok(metadata) = dir.metadata() {
+            disks.entry(metadata.dev()).or_insert(dir);
         }
     }
-    for folder in disks.values() {
-        if let Err(error) = refill(folder) {
+    for dir in disks.values() {
+        if let Err(error) = refill(dir) {
             tracing::debug!(
-                folder = %folder.display(), %error,
+                dir = %dir.display(), %error,
                 "could not refill the reserve of a disk"
             );
         }
     }
-    let rooms = disks.into_values().filter_map(|folder| Room::of(folder).ok());
-    rooms.min_by_key(|room| (Reverse(room.level()), room.free))
+    let spaces = disks.into_values().filter_map(|dir| DiskSpace::measure(dir).ok());
+    spaces.min_by_key(|space| (Reverse(space.level()), space.free))
 }
 
 /// Tells of another level, or of a quarter less or more than was told last, not of every byte.
-fn is_worth_telling(known: Option<&Room>, room: &Room) -> bool {
-    let Some(known) = known else { return true };
-    let moved = room.free.abs_diff(known.free) > known.free / 4;
-    known.level() != room.level() || (room.level() > Level::Ample && moved)
+fn should_report(reported: Option<&DiskSpace>, space: &DiskSpace) -> bool {
+    let Some(reported) = reported else { return true };
+    let changed = space.free.abs_diff(reported.free) > reported.free / 4;
+    reported.level() != space.level() || (space.level() > Level::Normal && changed)
 }
 
-fn message(room: &Room) -> DiskRoom {
-    let level = match room.level() {
-        Level::Ample => return DiskRoom::default(),
-        Level::Low => disk_room::Level::Low,
-        Level::Short => disk_room::Level::Short,
-        Level::Full => disk_room::Level::Full,
+fn to_proto(space: &DiskSpace) -> DiskPressure {
+    let level = match space.level() {
+        Level::Normal => return DiskPressure::default(),
+        Level::Warning => disk_pressure::Level::Warning,
+        Level::Critical => disk_pressure::Level::Critical,
+        Level::Full => disk_pressure::Level::Full,
     };
-    DiskRoom { level: level.into(), left: room.to_string() }
+    DiskPressure { level: level.into(), available: space.to_string() }
 }
 
-fn log_change(known: Option<&Room>, room: &Room) {
-    let before = known.map_or(Level::Ample, Room::level);
-    match room.level() {
-        level if level == before => {}
-        Level::Ample => tracing::info!(left = %room, "the disk has room again"),
-        Level::Low => tracing::warn!(left = %room, "the disk is filling up"),
-        Level::Short => {
+fn log_change(reported: Option<&DiskSpace>, space: &DiskSpace) {
+    let previous = reported.map_or(Level::Normal, DiskSpace::level);
+    match space.level() {
+        level if level == previous => {}
+        Level::Normal => tracing::info!(available = %space, "the disk has room again"),
+        Level::Warning => tracing::warn!(available = %space, "the disk is filling up"),
+        Level::Critical => {
             tracing::warn!(
-                left = %room,
+                available = %space,
                 "the disk is short of room: images and container logs are refused"
             );
         }
-        Level::Full => tracing::error!(left = %room, "the disk is full: everything new is refused"),
+        Level::Full => {
+            tracing::error!(available = %space, "the disk is full: everything new is refused")
+        }
     }
 }
 
@@ -95,26 +98,26 @@ fn log_change(known: Option<&Room>, room: &Room) {
 mod tests {
     use super::*;
 
-    fn room(free: u64) -> Room {
-        Room { folder: "/x".into(), free: free << 20, total: 1 << 40, files_free: 0, files: 0 }
+    fn space(free: u64) -> DiskSpace {
+        DiskSpace { dir: "/x".into(), free: free << 20, total: 1 << 40, inodes_free: 0, inodes: 0 }
     }
 
     #[test]
-    fn a_level_is_worth_telling_and_so_is_much_less_than_before() {
-        assert!(is_worth_telling(None, &room(9000)));
-        assert!(!is_worth_telling(Some(&room(9000)), &room(3000)), "nobody has to care");
-        assert!(is_worth_telling(Some(&room(9000)), &room(1500)));
-        assert!(!is_worth_telling(Some(&room(1500)), &room(1400)));
-        assert!(is_worth_telling(Some(&room(1500)), &room(1000)));
+    fn reports_level_changes_and_large_differences() {
+        assert!(should_report(None, &space(9000)));
+        assert!(!should_report(Some(&space(9000)), &space(3000)), "nobody has to care");
+        assert!(should_report(Some(&space(9000)), &space(1500)));
+        assert!(!should_report(Some(&space(1500)), &space(1400)));
+        assert!(should_report(Some(&space(1500)), &space(1000)));
     }
 
     #[test]
-    fn nothing_is_told_of_a_disk_with_room() {
-        assert_eq!(message(&room(9000)), DiskRoom::default());
-        let short = message(&room(120));
+    fn message_is_empty_without_pressure() {
+        assert_eq!(to_proto(&space(9000)), DiskPressure::default());
+        let critical = to_proto(&space(120));
         assert_eq!(
-            (short.level(), short.left.as_str()),
-            (disk_room::Level::Short, "125 MB left on /x")
+            (critical.level(), critical.available.as_str()),
+            (disk_pressure::Level::Critical, "125 MB left on /x")
         );
     }
 }

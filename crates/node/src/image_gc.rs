@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
+use swarm_disk::DiskSpace;
 use swarm_engine::Engine;
-use swarm_engine::image::Spare;
-use swarm_room::Room;
+use swarm_engine::image::GcCandidate;
 
 /// Time between two looks at the disk: an image of some gigabytes takes longer to come.
-const INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// An image that came or was used within this time stays: whoever fetched it is about to run it, or will again.
-const LEAST_AGE: Duration = Duration::from_secs(3600);
+const MIN_AGE: Duration = Duration::from_secs(3600);
 
 /// How full the disk is when images go, and when that ends, in percent. None: they never go by themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,52 +31,52 @@ impl FromStr for Watermarks {
             let (high, low): (u64, u64) = (high.parse().ok()?, low.parse().ok()?);
             (low < high && high <= 100).then_some((high, low))
         });
-        let wrong = || {
+        let invalid = || {
             format!(
                 "want HIGH:LOW in percent, the first one higher, as 85:75, or off; not \"{text}\""
             )
         };
-        Ok(Self(Some(parsed.ok_or_else(wrong)?)))
+        Ok(Self(Some(parsed.ok_or_else(invalid)?)))
     }
 }
 
 /// Looks after the disk of `folder` for ever.
-pub async fn run(engine: Engine, watermarks: Watermarks, folder: PathBuf) {
+pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
     let Watermarks(Some((high, low))) = watermarks else { return };
-    let mut used = HashMap::new();
+    let mut last_used = HashMap::new();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let now = SystemTime::now();
-        used.extend(in_use(&engine).into_iter().map(|id| (id, now)));
-        if percent(&folder).await < high {
+        last_used.extend(images_in_use(&engine).into_iter().map(|id| (id, now)));
+        if disk_usage_percent(&dir).await < high {
             continue;
         }
-        if let Err(error) = clean(&engine, &folder, low, &mut used, now).await {
+        if let Err(error) = collect(&engine, &dir, low, &mut last_used, now).await {
             tracing::warn!(%error, "could not remove images that nothing uses");
         }
     }
 }
 
 /// Removes images one by one until the disk is less full than `low`.
-async fn clean(
+async fn collect(
     engine: &Engine,
-    folder: &Path,
+    dir: &Path,
     low: u64,
-    used: &mut HashMap<String, SystemTime>,
+    last_used: &mut HashMap<String, SystemTime>,
     now: SystemTime,
 ) -> swarm_engine::image::Result<()> {
-    let spares = engine.images().spares().await?;
-    used.retain(|id, _| spares.iter().any(|spare| spare.id == *id));
-    for spare in unused(spares, used, now) {
-        if percent(folder).await < low {
+    let candidates = engine.images().gc_candidates().await?;
+    last_used.retain(|id, _| candidates.iter().any(|candidate| candidate.id == *id));
+    for candidate in eviction_order(candidates, last_used, now) {
+        if disk_usage_percent(dir).await < low {
             break;
         }
         // A container may have been made of it by now.
-        let in_use = in_use(engine);
-        if !in_use.contains(&spare.id) {
-            engine.images().remove(&spare.digest, true, in_use).await?;
+        let in_use = images_in_use(engine);
+        if !in_use.contains(&candidate.id) {
+            engine.images().remove(&candidate.digest, true, in_use).await?;
             tracing::info!(
-                image = spare.id,
+                image = candidate.id,
                 "removed an image that nothing uses: the disk fills up"
             );
         }
@@ -85,31 +85,33 @@ async fn clean(
 }
 
 /// Those that may go, the one first that was not used for longest.
-fn unused(
-    mut spares: Vec<Spare>,
-    used: &HashMap<String, SystemTime>,
+fn eviction_order(
+    mut candidates: Vec<GcCandidate>,
+    last_used: &HashMap<String, SystemTime>,
     now: SystemTime,
-) -> Vec<Spare> {
-    let age = |spare: &Spare| {
-        let last = used.get(&spare.id).map_or(spare.stored, |used| spare.stored.max(*used));
+) -> Vec<GcCandidate> {
+    let age = |candidate: &GcCandidate| {
+        let last = last_used
+            .get(&candidate.id)
+            .map_or(candidate.stored_at, |last_used| candidate.stored_at.max(*last_used));
         now.duration_since(last).unwrap_or_default()
     };
-    spares.retain(|spare| age(spare) >= LEAST_AGE);
-    spares.sort_by_key(|spare| Reverse(age(spare)));
-    spares
+    candidates.retain(|candidate| age(candidate) >= MIN_AGE);
+    candidates.sort_by_key(|candidate| Reverse(age(candidate)));
+    candidates
 }
 
 /// Ids of the images that containers have, also those that have ended.
-fn in_use(engine: &Engine) -> HashSet<String> {
+fn images_in_use(engine: &Engine) -> HashSet<String> {
     engine.list().into_iter().map(|container| container.image_id).collect()
 }
 
 /// How full the disk is. Nothing goes if that cannot be found out.
-async fn percent(folder: &Path) -> u64 {
-    let folder = folder.to_owned();
-    let room = tokio::task::spawn_blocking(move || Room::of(&folder)).await;
-    let Ok(Ok(room)) = room else { return 0 };
-    100 - (room.free.saturating_mul(100) / room.total.max(1)).min(100)
+async fn disk_usage_percent(dir: &Path) -> u64 {
+    let dir = dir.to_owned();
+    let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;
+    let Ok(Ok(space)) = space else { return 0 };
+    100 - (space.free.saturating_mul(100) / space.total.max(1)).min(100)
 }
 
 #[cfg(test)]
@@ -117,27 +119,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn watermarks_are_two_percentages_the_first_one_higher() {
+    fn parses_watermarks() {
         assert_eq!("85:75".parse(), Ok(Watermarks(Some((85, 75)))));
         assert_eq!("off".parse(), Ok(Watermarks(None)));
-        for wrong in ["85", "75:85", "101:5", "a:b", ""] {
-            let error = wrong.parse::<Watermarks>().unwrap_err();
+        for invalid in ["85", "75:85", "101:5", "a:b", ""] {
+            let error = invalid.parse::<Watermarks>().unwrap_err();
             assert!(error.contains("as 85:75"), "{error}");
         }
     }
 
     #[test]
-    fn what_was_not_used_for_longest_goes_first_and_what_is_new_stays() {
+    fn evicts_least_recently_used_and_keeps_recent_images() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         let ago = |hours: u64| now - Duration::from_secs(hours * 3600);
-        let spare = |id: &str, hours| Spare {
+        let candidate = |id: &str, hours| GcCandidate {
             digest: String::new(),
             id: id.to_owned(),
-            stored: ago(hours),
+            stored_at: ago(hours),
         };
-        let spares = vec![spare("new", 0), spare("old", 9), spare("older", 20), spare("busy", 30)];
-        let used = HashMap::from([("older".to_owned(), ago(5)), ("busy".to_owned(), now)]);
-        let order: Vec<_> = unused(spares, &used, now).into_iter().map(|it| it.id).collect();
+        let candidates = vec![
+            candidate("new", 0),
+            candidate("old", 9),
+            candidate("older", 20),
+            candidate("busy", 30),
+        ];
+        let last_used = HashMap::from([("older".to_owned(), ago(5)), ("busy".to_owned(), now)]);
+        let order: Vec<_> =
+            eviction_order(candidates, &last_used, now).into_iter().map(|image| image.id).collect();
         assert_eq!(order, ["old", "older"]);
     }
 }

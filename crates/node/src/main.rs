@@ -11,12 +11,12 @@
 
 mod address;
 mod args;
+mod attachments;
 mod audit;
 mod daemon;
 mod disk;
 mod docker;
 mod engine_service;
-mod guests;
 mod host;
 mod image_gc;
 mod membership;
@@ -39,7 +39,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
-use crate::args::{Args, LogFormat, Verb};
+use crate::args::{Args, Command, LogFormat};
 
 /// Idle threads for blocking work are kept this long. If there were none while the host can start no threads, the next blocking
 /// call would panic.
@@ -47,7 +47,7 @@ const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let Err(error) = start_log(&args) {
+    if let Err(error) = init_logging(&args) {
         eprintln!("swarmd: invalid --log-level \"{}\": {error}", args.log_level);
         return ExitCode::from(64);
     }
@@ -55,8 +55,8 @@ fn main() -> ExitCode {
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         tracing::warn!(%error, "could not turn off core dumps, which would hold keys");
     }
-    if let Some(verb) = &args.verb {
-        return exit_code(run_verb(&args, verb));
+    if let Some(command) = &args.command {
+        return exit_code(run_command(&args, command));
     }
     match run(args) {
         Ok(()) => ExitCode::SUCCESS,
@@ -67,10 +67,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_verb(args: &Args, verb: &Verb) -> anyhow::Result<()> {
-    match verb {
-        Verb::Recover(wanted) => recover::run(args, wanted),
-        Verb::Inspect(wanted) => recover::inspect::run(args, wanted),
+fn run_command(args: &Args, command: &Command) -> anyhow::Result<()> {
+    match command {
+        Command::Recover(options) => recover::run(args, options),
+        Command::Inspect(options) => recover::inspect::run(args, options),
     }
 }
 
@@ -110,7 +110,7 @@ fn run(args: Args) -> anyhow::Result<()> {
     })
 }
 
-fn start_log(args: &Args) -> Result<(), tracing_subscriber::filter::ParseError> {
+fn init_logging(args: &Args) -> Result<(), tracing_subscriber::filter::ParseError> {
     let filter = EnvFilter::try_new(&args.log_level)?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // A line that cannot be written is lost. Reporting that on the same output would panic.

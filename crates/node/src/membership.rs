@@ -5,7 +5,7 @@
 mod announce;
 mod certificate;
 mod cleanup;
-mod enrolment;
+mod enrollment;
 mod join;
 mod key_store;
 mod leave;
@@ -20,9 +20,9 @@ use anyhow::{Context, Result};
 use swarm_ca::StoredIdentity;
 use tokio::sync::Mutex;
 
-pub use self::enrolment::with_port;
+pub use self::enrollment::with_default_port;
 pub use self::member::Member;
-pub use self::unlock::{LOCKED, Locked};
+pub use self::unlock::{LOCKED, LockedState};
 use crate::host::Host;
 use crate::recover::force;
 use crate::state::StateDir;
@@ -34,7 +34,7 @@ pub struct Membership {
     /// The lock is held while a membership begins or ends.
     member: Mutex<Option<Member>>,
     /// Set while the node waits for the unlock key.
-    locked: parking_lot::Mutex<Option<Locked>>,
+    locked: parking_lot::Mutex<Option<LockedState>>,
 }
 
 impl Membership {
@@ -48,7 +48,7 @@ impl Membership {
             Self { host, member: Mutex::default(), locked: parking_lot::Mutex::default() };
         let host = &membership.host;
         match load(&host.state)? {
-            (Some(kept), Some(settings)) => match membership.check_lock(kept, &settings)? {
+            (Some(stored), Some(settings)) => match membership.check_lock(stored, &settings)? {
                 Some(identity) => {
                     let member = Member::resume(host, identity, settings).await?;
                     *membership.member.lock().await = Some(member);
@@ -85,7 +85,7 @@ impl Membership {
         let settings = state.settings().context("load the settings")?;
         let settings = settings.context("the node's settings are missing")?;
         match state.identity().context("load the identity")? {
-            Some(StoredIdentity::Open(identity)) => {
+            Some(StoredIdentity::Unlocked(identity)) => {
                 Member::resume(&self.host, *identity, settings).await
             }
             Some(StoredIdentity::Locked(_)) => anyhow::bail!("this node is locked"),
@@ -96,29 +96,29 @@ impl Membership {
 
 /// Reads the identity and the settings. If a member has lost one of them, the error says what to do.
 fn load(state: &StateDir) -> Result<(Option<StoredIdentity>, Option<Settings>)> {
-    let folder = state.root().display();
+    let dir = state.root().display();
     let remedy = || {
         format!(
             "this node cannot go on as the member that it was: put the file back from a copy, or \
-             move {folder} away, start swarmd and join again ('swarmd recover' if no other manager \
+             move {dir} away, start swarmd and join again ('swarmd recover' if no other manager \
              is left)"
         )
     };
     let identity = state.identity().with_context(remedy)?;
     let settings = state.settings().with_context(remedy)?;
     let missing = match (&identity, &settings) {
-        _ if !state.has_begun() => return Ok((identity, settings)),
+        _ if !state.has_membership() => return Ok((identity, settings)),
         (None, _) => "its identity is missing",
         (_, None) => "its settings are missing",
         _ => return Ok((identity, settings)),
     };
-    Err(anyhow::anyhow!("{missing} in {folder}").context(remedy()))
+    Err(anyhow::anyhow!("{missing} in {dir}").context(remedy()))
 }
 
 async fn force_new_cluster(host: &Host) -> Result<()> {
     let (state, advertise) = (host.state.clone(), host.args.advertise_addr.clone());
-    let addresses = force::Addresses { listen: None, advertise };
-    let work = move || force::at_start(&state, &addresses);
+    let addresses = force::AddressOverrides { listen: None, advertise };
+    let work = move || force::run_at_startup(&state, &addresses);
     tokio::task::spawn_blocking(work).await?.context("--force-new-cluster")
 }
 
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_without_its_identity_is_an_error_with_a_remedy_and_loses_nothing() {
+    fn missing_identity_reports_remedy_and_preserves_state() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::new(dir.path());
         assert!(matches!(load(&state), Ok((None, None))));

@@ -8,7 +8,7 @@ mod cluster;
 mod events;
 mod metric;
 mod node;
-mod port;
+mod server;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use swarm_agent::usage::HostUsage;
 use swarm_engine::ContainerState;
-use swarm_manager::control::figures::Figures;
+use swarm_manager::control::metrics::Metrics;
 
 use self::events::EventCounts;
-use self::metric::text;
-use self::node::{NetworkFigures, NodeFigures, ProcessUsage};
-use self::port::Port;
+use self::metric::encode_text;
+use self::node::{NetworkMetrics, NodeMetrics, ProcessUsage};
+use self::server::MetricsServer;
 use crate::host::Host;
 use crate::membership::{Member, Membership};
 
@@ -35,91 +35,91 @@ struct Exporter {
 /// Serves the numbers where the command line says so, until the host is cancelled.
 pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()> {
     let Some(address) = host.args.metrics_addr else { return Ok(()) };
-    let port = Port::open(host, address).await;
-    let port = port.with_context(|| format!("--metrics-addr {address}"))?;
+    let server = MetricsServer::bind(host, address).await;
+    let server = server.with_context(|| format!("--metrics-addr {address}"))?;
     let events = EventCounts::default();
-    let counting = events.clone().follow(host.engine.clone());
-    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(counting));
+    let counter = events.clone().run(host.engine.clone());
+    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(counter));
     let exporter = Exporter { host: host.clone(), membership: membership.clone(), events };
-    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(port.serve(exporter)));
+    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(server.serve(exporter)));
     Ok(())
 }
 
 impl Exporter {
     /// All metrics as text.
-    async fn page(&self) -> Result<String> {
+    async fn scrape(&self) -> Result<String> {
         let member = self.membership.try_member();
         let manager = match &member {
             Some(member) => member.manager().await,
             None => None,
         };
-        let node = self.of_node(member.as_ref()).await?;
-        let counted =
-            swarm_budget::spawn_blocking(move || manager.map(|manager| manager.figures()));
-        let cluster = counted.await.context("count what the cluster has")?;
-        Ok(page(&node, cluster.as_ref())?)
+        let node = self.node_metrics(member.as_ref()).await?;
+        let collection =
+            swarm_budget::spawn_blocking(move || manager.map(|manager| manager.metrics()));
+        let cluster = collection.await.context("count what the cluster has")?;
+        Ok(render(&node, cluster.as_ref())?)
     }
 
-    async fn of_node(&self, member: Option<&Member>) -> Result<NodeFigures> {
+    async fn node_metrics(&self, member: Option<&Member>) -> Result<NodeMetrics> {
         let host = &self.host;
-        let (images, image_bytes) = host.engine.images().total().await?;
-        let folder = host.args.state_dir.clone();
-        let reading = move || (HostUsage::read(&folder), ProcessUsage::read());
-        let (usage, process) = tokio::task::spawn_blocking(reading).await?;
+        let (images, image_bytes) = host.engine.images().total_size().await?;
+        let dir = host.args.state_dir.clone();
+        let read_usage = move || (HostUsage::read(&dir), ProcessUsage::read());
+        let (usage, process) = tokio::task::spawn_blocking(read_usage).await?;
         let identity = member.map(Member::identity);
         let has_session = host.session.borrow().connection.is_some();
         let networks = match member {
-            Some(member) => Some(of_networks(member).await),
+            Some(member) => Some(network_metrics(member).await),
             None => None,
         };
-        Ok(NodeFigures {
+        Ok(NodeMetrics {
             hostname: host.args.node_name(),
-            node_id: identity.as_ref().map(|known| known.node_id.clone()).unwrap_or_default(),
-            role: identity.map(|known| known.role).unwrap_or_default(),
+            node_id: identity.as_ref().map(|identity| identity.node_id.clone()).unwrap_or_default(),
+            role: identity.map(|identity| identity.role).unwrap_or_default(),
             has_session,
             cpus: std::thread::available_parallelism().map_or(0, |cpus| cpus.get()),
             usage,
             process,
-            containers: by_state(&host.engine.list()),
-            events: self.events.read(),
+            containers: count_by_state(&host.engine.list()),
+            events: self.events.snapshot(),
             images,
             image_bytes,
-            calls: host.tally.read(),
+            calls: host.rpc_metrics.snapshot(),
             rejections: host.budgets.rejections().read(),
             networks,
         })
     }
 }
 
-async fn of_networks(member: &Member) -> NetworkFigures {
+async fn network_metrics(member: &Member) -> NetworkMetrics {
     let (agent, net) = (member.agent(), member.net());
     let count = agent.assignments().borrow().as_ref().map_or(0, |set| set.networks.len());
-    let questions = agent.networks().questions().await;
+    let dns_queries = agent.networks().dns_query_count().await;
     let status = net.tunnel_status().await.ok().flatten().unwrap_or_default();
     let open = status.peers.values().filter(|peer| peer.keys.is_some()).count();
-    NetworkFigures {
+    NetworkMetrics {
         count,
-        questions,
+        dns_queries,
         tunnels: status.peers.len(),
         open_tunnels: open,
         dropped: status.dropped,
     }
 }
 
-fn by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> {
+fn count_by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> {
     let mut counts = BTreeMap::new();
     for container in containers {
-        let state = if container.is_paused { "paused" } else { container.phase.word() };
+        let state = if container.is_paused { "paused" } else { container.phase.as_str() };
         *counts.entry(state).or_default() += 1;
     }
     counts
 }
 
 /// Nodes that are no managers know nothing of the cluster.
-fn page(node: &NodeFigures, cluster: Option<&Figures>) -> Result<String, std::fmt::Error> {
+fn render(node: &NodeMetrics, cluster: Option<&Metrics>) -> Result<String, std::fmt::Error> {
     let mut metrics = node.metrics();
     metrics.extend(cluster.into_iter().flat_map(cluster::metrics));
-    text(metrics)
+    encode_text(metrics)
 }
 
 #[cfg(test)]

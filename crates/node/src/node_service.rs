@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use swarm_api::node_control_server::NodeControl;
 use swarm_api::{
-    DiagnoseRequest, DiagnoseResponse, FoundManager, InfoRequest, InfoResponse, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, ListSnapshotsRequest,
-    ListSnapshotsResponse, LocalState, ManagerPeer, ManagerPlace, SetManagersRequest,
-    SetManagersResponse, UnlockRequest, UnlockResponse, audit,
+    DiagnoseRequest, DiagnoseResponse, InfoRequest, InfoResponse, InitRequest, InitResponse,
+    JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, ListSnapshotsRequest,
+    ListSnapshotsResponse, LocalState, ManagerAddress, ManagerPeer, ManagerProbeResult,
+    SetManagersRequest, SetManagersResponse, UnlockRequest, UnlockResponse, audit,
 };
-use swarm_manager::raft::discovery::Announced;
+use swarm_manager::raft::discovery::AnnounceResult;
 use tonic::{Request, Response, Status};
 
 use crate::host::STOPPING;
-use crate::membership::{LOCKED, Locked, Member, Membership, with_port};
+use crate::membership::{LOCKED, LockedState, Member, Membership, with_default_port};
 
 /// Addresses in one search for managers: more managers than any cluster has.
 const MAX_ADDRESSES: usize = 16;
@@ -65,16 +65,16 @@ impl NodeControl for NodeService {
         audit::set_object(&request, |_| self.audited_name());
         // In a task of its own: a client that goes away must not leave half a cluster behind.
         let (membership, request) = (self.membership.clone(), request.into_inner());
-        let work = tokio::spawn(async move { membership.init(request).await });
-        let node_id = work.await.map_err(ended)??;
+        let task = tokio::spawn(async move { membership.init(request).await });
+        let node_id = task.await.map_err(join_error)??;
         Ok(Response::new(InitResponse { node_id }))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         audit::set_object(&request, |_| self.audited_name());
         let (membership, request) = (self.membership.clone(), request.into_inner());
-        let work = tokio::spawn(async move { membership.join(request).await });
-        let (node_id, role) = work.await.map_err(ended)??;
+        let task = tokio::spawn(async move { membership.join(request).await });
+        let (node_id, role) = task.await.map_err(join_error)??;
         Ok(Response::new(JoinResponse { node_id, role: role.into() }))
     }
 
@@ -83,9 +83,9 @@ impl NodeControl for NodeService {
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
         let (membership, force) = (self.membership.clone(), request.into_inner().force);
-        let work = tokio::spawn(async move { membership.leave(force).await });
-        let lost = work.await.map_err(ended)??;
-        Ok(Response::new(LeaveResponse { lost }))
+        let task = tokio::spawn(async move { membership.leave(force).await });
+        let warning = task.await.map_err(join_error)??;
+        Ok(Response::new(LeaveResponse { warning }))
     }
 
     async fn unlock(
@@ -94,8 +94,8 @@ impl NodeControl for NodeService {
     ) -> Result<Response<UnlockResponse>, Status> {
         audit::set_object(&request, |_| self.audited_name());
         let (membership, key) = (self.membership.clone(), request.into_inner().key);
-        let work = tokio::spawn(async move { membership.unlock(&key).await });
-        work.await.map_err(ended)??;
+        let task = tokio::spawn(async move { membership.unlock(&key).await });
+        task.await.map_err(join_error)??;
         Ok(Response::new(UnlockResponse {}))
     }
 
@@ -106,7 +106,7 @@ impl NodeControl for NodeService {
         let dir = self.membership.host.state.snapshots();
         let listing =
             tokio::task::spawn_blocking(move || swarm_manager::backup::schedule::list(&dir));
-        let snapshots = listing.await.map_err(ended)?;
+        let snapshots = listing.await.map_err(join_error)?;
         let snapshots = snapshots.map_err(|e| Status::internal(format!("list snapshots: {e}")))?;
         Ok(Response::new(ListSnapshotsResponse { snapshots }))
     }
@@ -115,7 +115,7 @@ impl NodeControl for NodeService {
         &self,
         _: Request<DiagnoseRequest>,
     ) -> Result<Response<DiagnoseResponse>, Status> {
-        Ok(Response::new(self.member().await?.doctor().examine_all().await))
+        Ok(Response::new(self.member().await?.doctor().diagnose_cluster().await))
     }
 
     async fn set_managers(
@@ -124,17 +124,19 @@ impl NodeControl for NodeService {
     ) -> Result<Response<SetManagersResponse>, Status> {
         let addrs = request.into_inner().addrs;
         if addrs.is_empty() || addrs.len() > MAX_ADDRESSES {
-            let text = format!("{} addresses: want 1 to {MAX_ADDRESSES}", addrs.len());
-            return Err(Status::invalid_argument(text));
+            let message = format!("{} addresses: want 1 to {MAX_ADDRESSES}", addrs.len());
+            return Err(Status::invalid_argument(message));
         }
-        let addrs: Vec<String> = addrs.iter().map(|addr| with_port(addr)).collect();
-        let told = self.member().await?.search_managers(&addrs).await;
-        let named = told.into_iter().filter(|told| addrs.contains(&told.target.addr));
-        Ok(Response::new(SetManagersResponse { managers: named.map(found).collect() }))
+        let addrs: Vec<String> = addrs.iter().map(|addr| with_default_port(addr)).collect();
+        let results = self.member().await?.search_managers(&addrs).await;
+        let requested = results.into_iter().filter(|result| addrs.contains(&result.target.addr));
+        Ok(Response::new(SetManagersResponse {
+            managers: requested.map(to_probe_result).collect(),
+        }))
     }
 }
 
-fn describe_locked(info: &mut InfoResponse, locked: Locked) {
+fn describe_locked(info: &mut InfoResponse, locked: LockedState) {
     info.set_state(LocalState::Locked);
     info.error = LOCKED.into();
     info.node_id = locked.subject.node_id;
@@ -148,14 +150,14 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
     let (identity, settings) = (member.identity(), member.settings().await);
     let manager = member.manager().await;
     let session = member.session().borrow().clone();
-    let is_in_touch = session.message.is_some();
-    info.set_state(if is_in_touch { LocalState::InCluster } else { LocalState::Joining });
+    let is_connected = session.message.is_some();
+    info.set_state(if is_connected { LocalState::InCluster } else { LocalState::Joining });
     if let Some(starting) = manager.as_ref().filter(|manager| !manager.is_ready()) {
         info.error = starting.not_ready_reason();
-    } else if !is_in_touch {
-        let asked = settings.managers.join(", ");
+    } else if !is_connected {
+        let addrs = settings.managers.join(", ");
         info.error = format!(
-            "no manager has answered yet (asked {asked}); if they have other addresses now, name \
+            "no manager has answered yet (asked {addrs}); if they have other addresses now, name \
              one with 'swarmctl cluster set-managers ADDRESS'"
         );
     }
@@ -174,23 +176,23 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
         _ => settings.managers,
     };
     if let Some(message) = session.message {
-        let place =
-            |m: &ManagerPeer| ManagerPlace { node_id: m.node_id.clone(), addr: m.addr.clone() };
-        info.remote_managers = message.managers.iter().map(place).collect();
+        let to_address =
+            |m: &ManagerPeer| ManagerAddress { node_id: m.node_id.clone(), addr: m.addr.clone() };
+        info.remote_managers = message.managers.iter().map(to_address).collect();
     }
     info.control_available = manager.is_some_and(|manager| manager.is_ready());
 }
 
-fn found(told: Announced) -> FoundManager {
-    let is_manager = told.is_manager();
-    let (node_id, error) = match told.answer {
-        Ok(answer) if is_manager => (answer.node_id, String::new()),
+fn to_probe_result(result: AnnounceResult) -> ManagerProbeResult {
+    let is_manager = result.is_manager();
+    let (node_id, error) = match result.response {
+        Ok(response) if is_manager => (response.node_id, String::new()),
         Ok(_) => (String::new(), "the node there is no manager".into()),
         Err(reason) => (String::new(), reason),
     };
-    FoundManager { addr: told.target.addr, node_id, error }
+    ManagerProbeResult { addr: result.target.addr, node_id, error }
 }
 
-fn ended(error: tokio::task::JoinError) -> Status {
+fn join_error(error: tokio::task::JoinError) -> Status {
     Status::internal(format!("the operation was cut off: {error}"))
 }

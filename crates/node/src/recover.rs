@@ -15,7 +15,7 @@ use swarm_manager::backup::recovery::{NewManager, RecoveredState, restore};
 use crate::address::{self, interfaces};
 use crate::args::{Args, RecoverArgs};
 use crate::state::settings::{RequestedAddresses, Settings};
-use crate::state::{CLUSTER_FOLDER, StateDir};
+use crate::state::{CLUSTER_DIR, StateDir};
 
 pub mod force;
 pub mod inspect;
@@ -29,10 +29,10 @@ const LOCK_FILE: &str = "daemon.lock";
 /// Longest wait for the lock: a daemon that was just killed may have a child that holds it until it runs its program.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two attempts to get the lock.
-const LOCK_RETRY: Duration = Duration::from_millis(50);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Keeps other daemons, and recovery, from `state_dir` as long as the returned file is open. Blocks.
-pub fn lock_state_folder(state_dir: &Path) -> Result<File> {
+pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
     fs::create_dir_all(state_dir)?;
     let path = state_dir.join(LOCK_FILE);
     let file = File::options().create(true).append(true).open(&path);
@@ -42,7 +42,7 @@ pub fn lock_state_folder(state_dir: &Path) -> Result<File> {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             Err(fs::TryLockError::WouldBlock) if Instant::now() < deadline => {
-                std::thread::sleep(LOCK_RETRY);
+                std::thread::sleep(LOCK_RETRY_DELAY);
             }
             Err(fs::TryLockError::WouldBlock) => {
                 bail!("a swarmd is running on {}: stop it first", state_dir.display())
@@ -55,35 +55,35 @@ pub fn lock_state_folder(state_dir: &Path) -> Result<File> {
 }
 
 /// `swarmd recover`.
-pub fn run(args: &Args, wanted: &RecoverArgs) -> Result<()> {
-    let _lock = lock_state_folder(&args.state_dir)?;
-    let here = StateDir::new(&args.state_dir);
-    let recovered = source::read(&here, wanted)?;
-    let settings = settings(args, &recovered)?;
-    let subject = subject_of(&here)?;
+pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
+    let _lock = lock_state_dir(&args.state_dir)?;
+    let local = StateDir::new(&args.state_dir);
+    let recovered = source::read(&local, options)?;
+    let settings = recovery_settings(args, &recovered)?;
+    let subject = read_subject(&local)?;
     let manager = new_manager(args, &recovered, subject.as_ref(), &settings);
     let now = SystemTime::now();
-    let text = report::plan(&recovered, &manager, &here, wanted, now);
+    let text = report::plan(&recovered, &manager, &local, options, now);
     io::stdout().write_all(text.as_bytes())?;
-    if wanted.dry_run {
+    if options.dry_run {
         return Ok(());
     }
-    if !wanted.yes && !prompt::agreed("Recover the cluster on this node?")? {
+    if !options.yes && !prompt::confirm("Recover the cluster on this node?")? {
         bail!("nothing was changed");
     }
-    let kept = subject.filter(|subject| subject.node_id == manager.node_id);
-    build(&here, &recovered, &manager, &settings, kept.is_some(), now)?;
+    let existing = subject.filter(|subject| subject.node_id == manager.node_id);
+    install_state(&local, &recovered, &manager, &settings, existing.is_some(), now)?;
     writeln!(io::stdout(), "\nRecovered. Start swarmd on this node: it is the only manager.")?;
     Ok(())
 }
 
 /// Opens a snapshot with the key that this node remembers, or with one that is given.
 pub fn open_snapshot(
-    here: &StateDir,
+    local: &StateDir,
     file: &Path,
     key_file: Option<&Path>,
 ) -> Result<RecoveredState> {
-    source::snapshot(here, file, key_file)
+    source::read_snapshot(local, file, key_file)
 }
 
 /// Describes what a snapshot holds, as text or as JSON.
@@ -96,10 +96,10 @@ pub fn describe(recovered: &RecoveredState, file: &str, json: bool) -> String {
 }
 
 /// Reads from the certificate here which node this is; `None` if there is no certificate.
-fn subject_of(here: &StateDir) -> Result<Option<CertificateSubject>> {
-    Ok(here.identity()?.map(|kept| match kept {
+fn read_subject(local: &StateDir) -> Result<Option<CertificateSubject>> {
+    Ok(local.identity()?.map(|stored| match stored {
         StoredIdentity::Locked(subject) => subject,
-        StoredIdentity::Open(identity) => CertificateSubject {
+        StoredIdentity::Unlocked(identity) => CertificateSubject {
             node_id: identity.node_id.clone(),
             role: identity.role,
             cluster_id: identity.cluster_id.clone(),
@@ -115,20 +115,22 @@ fn new_manager(
     subject: Option<&CertificateSubject>,
     settings: &Settings,
 ) -> NewManager {
-    let own = subject.filter(|p| p.cluster_id == recovered.cluster_id()).map(|p| p.node_id.clone());
-    let known = |id: &String| recovered.knows(id);
-    let node_id = own.filter(known).or_else(|| recovered.node_id.clone().filter(known));
+    let local_id =
+        subject.filter(|p| p.cluster_id == recovered.cluster_id()).map(|p| p.node_id.clone());
+    let is_member = |id: &String| recovered.contains_node(id);
+    let node_id =
+        local_id.filter(is_member).or_else(|| recovered.node_id.clone().filter(is_member));
     let node_id = node_id.unwrap_or_else(id::random_id);
     NewManager { node_id, hostname: args.node_name(), addr: settings.advertise_addr.clone() }
 }
 
-fn settings(args: &Args, recovered: &RecoveredState) -> Result<Settings> {
+fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings> {
     let interfaces = interfaces();
     let listen = address::parse(&args.listen_addr, &interfaces)?;
-    let given = args.advertise_addr.as_deref();
-    let given =
-        given.context("--advertise-addr is needed: where the other nodes reach this one")?;
-    let advertise = address::advertised(Some(given), listen, &interfaces)?;
+    let advertise_addr = args.advertise_addr.as_deref();
+    let advertise_addr = advertise_addr
+        .context("--advertise-addr is needed: where the other nodes reach this one")?;
+    let advertise = address::advertised(Some(advertise_addr), listen, &interfaces)?;
     let data_path = match &args.data_path_addr {
         Some(text) => address::parse(text, &interfaces)?.ip(),
         None => advertise.ip(),
@@ -140,45 +142,45 @@ fn settings(args: &Args, recovered: &RecoveredState) -> Result<Settings> {
         data_path_addr: data_path.to_string(),
         data_path_port: port.unwrap_or(data_path::DEFAULT_PORT),
         managers: vec![advertise.to_string()],
-        asked: RequestedAddresses::of(args),
-        flags: RequestedAddresses::of(args),
+        requested: RequestedAddresses::from_args(args),
+        flags: RequestedAddresses::from_args(args),
     })
 }
 
 /// Writes the new folder beside the old one, then puts it in its place.
-fn build(
-    here: &StateDir,
+fn install_state(
+    local: &StateDir,
     recovered: &RecoveredState,
     manager: &NewManager,
     settings: &Settings,
     same_node: bool,
     now: SystemTime,
 ) -> Result<()> {
-    let fresh = StateDir::at(beside(here.root(), "new"));
+    let staging = StateDir::at(sibling_path(local.root(), "new"));
     // An earlier attempt may have been cut off.
-    fresh.wipe()?;
-    let data_keys = fresh.data_keys()?;
-    let identity = restore(recovered, manager, &fresh.raft(), &data_keys, now)?;
+    staging.wipe()?;
+    let data_keys = staging.data_keys()?;
+    let identity = restore(recovered, manager, &staging.raft(), &data_keys, now)?;
     if same_node {
         // With the agent's files, the containers here go on.
-        copy_tree(&here.agent(), &fresh.agent())?;
+        copy_tree(&local.agent(), &staging.agent())?;
     }
-    fresh.save_settings(settings)?;
-    fresh.save_identity(&identity)?;
-    if here.root().exists() {
-        let aside = aside(here.root(), now)?;
-        swarm_room::rename(here.root(), &aside)?;
-        writeln!(io::stdout(), "What was here is kept in {}.", aside.display())?;
+    staging.save_settings(settings)?;
+    staging.save_identity(&identity)?;
+    if local.root().exists() {
+        let backup = backup_path(local.root(), now)?;
+        swarm_disk::rename(local.root(), &backup)?;
+        writeln!(io::stdout(), "What was here is kept in {}.", backup.display())?;
     }
-    Ok(swarm_room::rename(fresh.root(), here.root())?)
+    Ok(swarm_disk::rename(staging.root(), local.root())?)
 }
 
-fn beside(path: &Path, word: &str) -> PathBuf {
-    path.with_file_name(format!("{CLUSTER_FOLDER}.{word}"))
+fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
+    path.with_file_name(format!("{CLUSTER_DIR}.{suffix}"))
 }
 
 /// A name beside `path` that nothing has yet.
-fn aside(path: &Path, now: SystemTime) -> Result<PathBuf> {
+fn backup_path(path: &Path, now: SystemTime) -> Result<PathBuf> {
     let seconds = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let name = path.file_name().context("a folder with a name")?.to_string_lossy().into_owned();
     let path = path.with_file_name(format!("{name}.before-{seconds}"));

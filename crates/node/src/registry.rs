@@ -5,23 +5,25 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use swarm_agent::session_state::SessionState;
-use swarm_engine::image::{KnownRegistries, KnownRegistry, RegistryAuth};
+use swarm_engine::image::{RegistryAuth, TrustedRegistries, TrustedRegistry};
 use tokio::sync::watch;
 
 /// None while the node is in no cluster, or in one without a registry.
-pub fn known(session: watch::Receiver<SessionState>) -> KnownRegistries {
-    KnownRegistries::new(Arc::new(move |host| find(&session.borrow(), host)))
+pub fn lookup(session: watch::Receiver<SessionState>) -> TrustedRegistries {
+    TrustedRegistries::new(Arc::new(move |host| find(&session.borrow(), host)))
 }
 
-fn find(session: &SessionState, host: &str) -> Option<KnownRegistry> {
+fn find(session: &SessionState, host: &str) -> Option<TrustedRegistry> {
     let registry = session.message.as_ref()?.registry.as_ref()?;
-    let known = registry.hosts.iter().find(|known| *known == host)?;
-    let (_, port) = known.rsplit_once(':')?;
+    let name = registry.hosts.iter().find(|name| *name == host)?;
+    let (_, port) = name.rsplit_once(':')?;
     let auth = registry.auth.as_ref();
-    Some(KnownRegistry {
+    Some(TrustedRegistry {
         address: format!("{}:{port}", Ipv4Addr::LOCALHOST),
         certificate: registry.certificate_pem.clone().into_bytes(),
-        auth: auth.and_then(|it| RegistryAuth::new(&it.username, &it.password, &it.identity_token)),
+        auth: auth.and_then(|auth| {
+            RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
+        }),
     })
 }
 
@@ -32,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_registry_is_known_by_each_of_its_names_and_reached_on_this_node() {
+    fn resolves_each_registry_host_to_loopback() {
         let auth = swarm_api::RegistryAuth { username: "u".into(), ..Default::default() };
         let registry = ClusterRegistry {
             hosts: vec!["localhost:5000".into(), "m1:5000".into()],

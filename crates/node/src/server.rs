@@ -9,7 +9,7 @@ mod decoded_size;
 mod grpc;
 pub mod peer;
 pub mod router;
-pub mod tally;
+pub mod rpc_metrics;
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -29,7 +29,7 @@ use crate::server::peer::Peer;
 use crate::server::router::Router;
 
 /// Pause after a failed accept: it would fail again at once, for example while no file descriptor is free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The path in `unix:///path`.
 pub fn socket_path(host: &str) -> Result<PathBuf, String> {
@@ -41,12 +41,12 @@ pub fn socket_path(host: &str) -> Result<PathBuf, String> {
 
 /// Binds a socket for root on this host. The socket of a daemon that was killed is replaced, that of a running one is not.
 pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir)?;
     }
     if tokio::net::UnixStream::connect(path).await.is_ok() {
-        let text = format!("another daemon is listening on {}", path.display());
-        return Err(io::Error::new(io::ErrorKind::AddrInUse, text));
+        let message = format!("another daemon is listening on {}", path.display());
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, message));
     }
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -61,7 +61,7 @@ pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
 async fn accept_local(listener: &UnixListener, engine: &Engine) -> io::Result<(UnixStream, Peer)> {
     loop {
         let (stream, _) = listener.accept().await?;
-        let peer = peer::of(engine, &stream).await;
+        let peer = peer::identify(engine, &stream).await;
         match peer.access {
             DockerSocket::Full | DockerSocket::Default => return Ok((stream, peer)),
             DockerSocket::ReadOnly | DockerSocket::Off => {}
@@ -83,7 +83,7 @@ pub async fn serve_local(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "could not accept a connection on the local socket");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };

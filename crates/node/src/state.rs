@@ -22,8 +22,8 @@ use crate::state::vault::{Vault, VaultError};
 
 const RECOVERY_FILE: &str = "recovery.key";
 /// Name of the folder within the daemon's state folder.
-pub const CLUSTER_FOLDER: &str = "cluster";
-const CERTIFICATES_FOLDER: &str = "certificates";
+pub const CLUSTER_DIR: &str = "cluster";
+const CERTIFICATES_DIR: &str = "certificates";
 
 /// The cluster folder. Clones share the vault's state.
 #[derive(Clone)]
@@ -35,13 +35,13 @@ pub struct StateDir {
 impl StateDir {
     /// The cluster folder within the daemon's state folder.
     pub fn new(state_dir: &Path) -> Self {
-        Self::at(state_dir.join(CLUSTER_FOLDER))
+        Self::at(state_dir.join(CLUSTER_DIR))
     }
 
     /// Uses `root` itself as the cluster folder.
     pub fn at(root: PathBuf) -> Self {
         let vault =
-            Vault::new(&root, &root.join(CERTIFICATES_FOLDER), &[data_keys::FILE, RECOVERY_FILE]);
+            Vault::new(&root, &root.join(CERTIFICATES_DIR), &[data_keys::FILE, RECOVERY_FILE]);
         Self { root, vault: Arc::new(vault) }
     }
 
@@ -64,7 +64,7 @@ impl StateDir {
 
     /// Saves the roots that `identity` trusts, and nothing else of it.
     pub fn save_roots(&self, identity: &Identity) -> Result<(), CaError> {
-        identity.save_roots(&self.root.join(CERTIFICATES_FOLDER))
+        identity.save_roots(&self.root.join(CERTIFICATES_DIR))
     }
 
     /// Folder of the snapshots that the manager makes by schedule.
@@ -97,35 +97,35 @@ impl StateDir {
     }
 
     /// Whether a membership has begun here. What an `init` or `join` that was cut off earlier has left can be deleted.
-    pub fn has_begun(&self) -> bool {
+    pub fn has_membership(&self) -> bool {
         self.agent().exists() || self.root.join(data_keys::FILE).exists()
     }
 
     /// The keys that encrypt the store; made when there are none.
     pub fn data_keys(&self) -> Result<DataKeys, VaultError> {
-        match self.known_data_keys()? {
+        match self.existing_data_keys()? {
             Some(keys) => Ok(keys),
             None => Ok(DataKeyFile::create(&self.vault)?.keys),
         }
     }
 
     /// The keys that encrypt the store; `None` if there are none yet.
-    pub fn known_data_keys(&self) -> Result<Option<DataKeys>, VaultError> {
+    pub fn existing_data_keys(&self) -> Result<Option<DataKeys>, VaultError> {
         Ok(DataKeyFile::read(&self.vault)?.map(|file| file.keys))
     }
 
     /// The key that opens the cluster's snapshots, as the managers told last.
     pub fn recovery_key(&self) -> Result<Option<RecoveryKey>, VaultError> {
         let Some(bytes) = self.vault.read(RECOVERY_FILE)? else { return Ok(None) };
-        let damaged = || VaultError::Damaged(format!("{RECOVERY_FILE} is damaged"));
-        RecoveryKey::from_slice(&bytes).map(Some).ok_or_else(damaged)
+        let corrupt = || VaultError::Corrupt(format!("{RECOVERY_FILE} is damaged"));
+        RecoveryKey::from_slice(&bytes).map(Some).ok_or_else(corrupt)
     }
 
     /// Saves the key that opens the cluster's snapshots.
     pub fn save_recovery_key(&self, key: &RecoveryKey) -> Result<(), VaultError> {
         match self.recovery_key() {
-            Ok(Some(known)) if known == *key => return Ok(()),
-            Err(VaultError::Damaged(error)) => {
+            Ok(Some(existing)) if existing == *key => return Ok(()),
+            Err(VaultError::Corrupt(error)) => {
                 tracing::warn!(error, "replaced the damaged file with the key of the snapshots");
             }
             Err(error) => return Err(error),
@@ -135,7 +135,7 @@ impl StateDir {
     }
 
     /// Deletes the replicated store and its keys, when this node is no manager any more.
-    pub fn forget_manager(&self) -> Result<(), VaultError> {
+    pub fn remove_manager_state(&self) -> Result<(), VaultError> {
         remove_tree(&self.raft())?;
         remove_tree(&self.snapshots())?;
         self.vault.remove(data_keys::FILE)?;
@@ -147,11 +147,11 @@ impl StateDir {
     pub fn wipe(&self) -> io::Result<()> {
         // What tells that a membership has begun goes first, so that after a crash the next start removes the rest.
         remove_tree(&self.agent())?;
-        for name in [data_keys::FILE, settings::FILE, settings::COPY] {
+        for name in [data_keys::FILE, settings::FILE, settings::BACKUP_FILE] {
             remove_file(&self.root.join(name))?;
         }
         remove_tree(&self.root)?;
-        self.vault.forget();
+        self.vault.clear_keys();
         Ok(())
     }
 }
@@ -173,7 +173,7 @@ fn remove_tree(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use swarm_ca::UnlockKey;
-    use swarm_room::PowerCuts;
+    use swarm_disk::PowerCutRecorder;
 
     use super::settings::RequestedAddresses;
     use super::vault::tests::identity;
@@ -186,13 +186,13 @@ mod tests {
             data_path_addr: "192.0.2.1".into(),
             data_path_port: 4789,
             managers: vec!["192.0.2.1:2377".into()],
-            asked: RequestedAddresses::default(),
+            requested: RequestedAddresses::default(),
             flags: RequestedAddresses::default(),
         }
     }
 
     #[test]
-    fn a_damaged_recovery_key_is_replaced_by_the_next_that_is_heard() {
+    fn saving_recovery_key_replaces_corrupt_file() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::new(dir.path());
         let key = RecoveryKey::from_slice(&[7; 32]).unwrap();
@@ -204,11 +204,11 @@ mod tests {
     }
 
     #[test]
-    fn a_power_cut_at_any_write_leaves_a_node_that_starts_with_all_that_it_had() {
+    fn state_survives_power_loss_at_any_write() {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let unlock_keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
         let (state, manager) = (StateDir::new(dir.path()), identity());
-        let cuts = PowerCuts::record(dir.path(), copies.path());
+        let cuts = PowerCutRecorder::record(dir.path(), copies.path());
         state.save_identity(&manager).unwrap();
         state.save_settings(&settings()).unwrap();
         state.data_keys().unwrap();
@@ -219,36 +219,36 @@ mod tests {
         state.save_identity(&manager).unwrap();
         state.save_settings(&Settings { managers: Vec::new(), ..settings() }).unwrap();
 
-        let mut known = [false; 4];
-        for copy in cuts.end().unwrap() {
+        let mut previous = [false; 4];
+        for copy in cuts.finish().unwrap() {
             let state = StateDir::new(&copy);
             let vault = state.vault();
             if vault.is_locked().unwrap() {
                 assert!(unlock_keys.iter().any(|key| vault.unlock(key).is_ok()), "{copy:?}");
             }
-            let found = [
-                matches!(state.identity().unwrap(), Some(StoredIdentity::Open(_))),
+            let present = [
+                matches!(state.identity().unwrap(), Some(StoredIdentity::Unlocked(_))),
                 state.settings().unwrap().is_some(),
-                state.known_data_keys().unwrap().is_some(),
+                state.existing_data_keys().unwrap().is_some(),
                 state.recovery_key().unwrap().is_some(),
             ];
-            assert!(found >= known, "{copy:?}: {found:?} after {known:?}");
-            known = found;
+            assert!(present >= previous, "{copy:?}: {present:?} after {previous:?}");
+            previous = present;
         }
-        assert_eq!(known, [true; 4]);
+        assert_eq!(previous, [true; 4]);
     }
 
     #[test]
-    fn settings_and_key_survive_a_restart_until_they_are_wiped() {
+    fn settings_and_keys_persist_until_wiped() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::new(dir.path());
         assert!(state.settings().unwrap().is_none());
         state.save_settings(&settings()).unwrap();
         let key = state.data_keys().unwrap();
-        let again = StateDir::new(dir.path());
-        assert_eq!(again.settings().unwrap(), Some(settings()));
-        assert_eq!(again.data_keys().unwrap().bytes(), key.bytes());
-        again.wipe().unwrap();
+        let reopened = StateDir::new(dir.path());
+        assert_eq!(reopened.settings().unwrap(), Some(settings()));
+        assert_eq!(reopened.data_keys().unwrap().bytes(), key.bytes());
+        reopened.wipe().unwrap();
         assert!(state.settings().unwrap().is_none());
     }
 }

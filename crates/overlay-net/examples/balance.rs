@@ -15,108 +15,113 @@ use nix::sys::socket::{setsockopt, sockopt};
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{Balance, Vip};
 
-use crate::bed::{Bed, Outcome, address, container, table};
+use crate::bed::{BenchResult, Testbed, address, container, table};
 
 /// Both kinds of connections are measured in turn, as the speed of the machine changes.
 const ROUNDS: usize = 7;
 /// Few enough that the connections of all rounds fit the table of tracked connections of one namespace.
 const CONNECTIONS: usize = 4000;
-const EXCHANGES: usize = 8000;
+const ROUND_TRIPS: usize = 8000;
 const NETWORK: u8 = 9;
 /// Containers, by the last number of their addresses: the clients are far from the server and near it.
 const SERVER: u8 = 11;
-const FAR: u8 = 10;
-const NEAR: u8 = 12;
-const VIRTUAL: u8 = 5;
+const REMOTE_CLIENT: u8 = 10;
+const LOCAL_CLIENT: u8 = 12;
+const VIP: u8 = 5;
 const PORT: u16 = 80;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() -> Outcome<()> {
-    let bed = Bed::new().await?;
+async fn main() -> BenchResult<()> {
+    let bed = Testbed::new().await?;
     let clients = clients(&bed).await?;
-    for (place, client) in ["other node", "same node"].iter().zip(clients) {
-        let figures = client.run(measure).await??;
-        for (name, unit, values) in figures {
+    for (location, client) in ["other node", "same node"].iter().zip(clients) {
+        let metrics = client.run(measure).await??;
+        for (name, unit, values) in metrics {
             let values: Vec<String> = values.iter().map(|v| format!("{v:.3}")).collect();
-            println!("{name}, server on the {place}\t{unit}\t{}", values.join(","));
+            println!("{name}, server on the {location}\t{unit}\t{}", values.join(","));
         }
     }
     Ok(())
 }
 
-type Figures = Vec<(&'static str, &'static str, Vec<f64>)>;
+type Metrics = Vec<(&'static str, &'static str, Vec<f64>)>;
 
-fn measure() -> io::Result<Figures> {
-    let (direct, through) = ((address(NETWORK, SERVER), PORT), (address(NETWORK, VIRTUAL), PORT));
+fn measure() -> io::Result<Metrics> {
+    let (direct, via_vip) = ((address(NETWORK, SERVER), PORT), (address(NETWORK, VIP), PORT));
     let (mut rates, mut times) = ([vec![], vec![]], [vec![], vec![]]);
     for _ in 0..ROUNDS {
-        for (way, to) in [direct, through].into_iter().enumerate() {
-            rates[way].push(connect(to.into())?);
-            times[way].push(exchange(to.into())?);
+        for (path, target) in [direct, via_vip].into_iter().enumerate() {
+            rates[path].push(connection_rate(target.into())?);
+            times[path].push(median_rtt(target.into())?);
         }
     }
-    let pairs = |all: &[Vec<f64>; 2], by: fn(f64, f64) -> f64| -> Vec<f64> {
-        all[0].iter().zip(&all[1]).map(|(direct, through)| by(*direct, *through)).collect()
+    let pairs = |samples: &[Vec<f64>; 2], combine: fn(f64, f64) -> f64| -> Vec<f64> {
+        samples[0]
+            .iter()
+            .zip(&samples[1])
+            .map(|(direct, via_vip)| combine(*direct, *via_vip))
+            .collect()
     };
-    let share = pairs(&rates, |direct, through| through / direct);
-    let added = pairs(&times, |direct, through| through - direct);
-    let ([direct, through], [direct_time, through_time]) = (rates, times);
+    let ratio = pairs(&rates, |direct, via_vip| via_vip / direct);
+    let added = pairs(&times, |direct, via_vip| via_vip - direct);
+    let ([direct, via_vip], [direct_time, vip_time]) = (rates, times);
     Ok(vec![
         ("new connections, direct", "1/s", direct),
-        ("new connections, virtual address", "1/s", through),
-        ("new connections, virtual address : direct", "", share),
+        ("new connections, virtual address", "1/s", via_vip),
+        ("new connections, virtual address : direct", "", ratio),
         ("exchange p50, direct", "us", direct_time),
-        ("exchange p50, virtual address", "us", through_time),
+        ("exchange p50, virtual address", "us", vip_time),
         ("exchange p50, added by the virtual address", "us", added),
     ])
 }
 
 /// Connections with one exchange each, per second.
-fn connect(to: SocketAddr) -> io::Result<f64> {
-    let begun = Instant::now();
+fn connection_rate(target: SocketAddr) -> io::Result<f64> {
+    let start = Instant::now();
     for _ in 0..CONNECTIONS {
-        let mut stream = TcpStream::connect(to)?;
+        let mut stream = TcpStream::connect(target)?;
         stream.write_all(b"x")?;
         stream.read_exact(&mut [0])?;
         // Closing with a reset frees the port for the next round.
-        let none = nix::libc::linger { l_onoff: 1, l_linger: 0 };
-        setsockopt(&stream, sockopt::Linger, &none)?;
+        let no_linger = nix::libc::linger { l_onoff: 1, l_linger: 0 };
+        setsockopt(&stream, sockopt::Linger, &no_linger)?;
     }
-    Ok(CONNECTIONS as f64 / begun.elapsed().as_secs_f64())
+    Ok(CONNECTIONS as f64 / start.elapsed().as_secs_f64())
 }
 
 /// Microseconds that half of the exchanges on one connection take at most.
-fn exchange(to: SocketAddr) -> io::Result<f64> {
-    let mut stream = TcpStream::connect(to)?;
+fn median_rtt(target: SocketAddr) -> io::Result<f64> {
+    let mut stream = TcpStream::connect(target)?;
     stream.set_nodelay(true)?;
-    let mut times = Vec::with_capacity(EXCHANGES);
-    for _ in 0..EXCHANGES {
-        let begun = Instant::now();
+    let mut times = Vec::with_capacity(ROUND_TRIPS);
+    for _ in 0..ROUND_TRIPS {
+        let start = Instant::now();
         stream.write_all(b"x")?;
         stream.read_exact(&mut [0])?;
-        times.push(begun.elapsed().as_secs_f64() * 1e6);
+        times.push(start.elapsed().as_secs_f64() * 1e6);
     }
     times.sort_by(f64::total_cmp);
-    Ok(times[EXCHANGES / 2])
+    Ok(times[ROUND_TRIPS / 2])
 }
 
 /// Namespaces of clients: on the other node than the server's, and on the same.
-async fn clients(bed: &Bed) -> Outcome<[NetNs; 2]> {
-    for (number, remote) in [&[SERVER, NEAR][..], &[FAR]].into_iter().enumerate() {
+async fn clients(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
+    for (number, remote) in [&[SERVER, LOCAL_CLIENT][..], &[REMOTE_CLIENT]].into_iter().enumerate()
+    {
         let mut table = table(NETWORK, number as u8, remote);
         table.vips = vec![Vip {
-            address: address(NETWORK, VIRTUAL),
+            address: address(NETWORK, VIP),
             backends: vec![address(NETWORK, SERVER)],
             balance: Balance::default(),
         }];
         bed.hosts[number].net.apply(table).await?;
     }
-    let client = container(&bed.hosts[0], NETWORK, FAR).await?;
+    let client = container(&bed.hosts[0], NETWORK, REMOTE_CLIENT).await?;
     let server = container(&bed.hosts[1], NETWORK, SERVER).await?;
-    let near = container(&bed.hosts[1], NETWORK, NEAR).await?;
+    let local_client = container(&bed.hosts[1], NETWORK, LOCAL_CLIENT).await?;
     let listener = server.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     std::thread::spawn(move || serve(&listener));
-    Ok([client, near])
+    Ok([client, local_client])
 }
 
 /// One thread answers one client at a time: the client has no more than one connection.

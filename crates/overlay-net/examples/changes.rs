@@ -13,7 +13,7 @@ use swarm_overlay_net::{
     Attachment, Balance, NetConfig, NetworkTable, NodeNet, Peer, RemoteEndpoint, VXLAN_PORT, Vip,
 };
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const SERVICES: u32 = 1000;
 const BACKENDS: u32 = 3;
@@ -21,23 +21,23 @@ const CHANGES: u32 = 30;
 /// More than there are client ports, so that ports are reused.
 const CONNECTIONS: usize = 100_000;
 const PORT: u16 = 80;
-const OWN: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-const OTHER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
+const LOCAL_UNDERLAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+const PEER_UNDERLAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 /// The other node's address in the network.
-const OTHER_INSIDE: Ipv4Addr = Ipv4Addr::new(10, 9, 255, 3);
+const PEER_OVERLAY: Ipv4Addr = Ipv4Addr::new(10, 9, 255, 3);
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let pins = ["host", "wire"].map(|name| folder.path().join(name));
-    let measured = measure(folder.path(), &pins).await;
+async fn main() -> BenchResult<()> {
+    let dir = tempfile::tempdir()?;
+    let pins = ["host", "wire"].map(|name| dir.path().join(name));
+    let result = measure(dir.path(), &pins).await;
     for pin in &pins {
         netns::delete(pin)?;
     }
-    measured
+    result
 }
 
-async fn measure(folder: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Outcome<()> {
+async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> BenchResult<()> {
     let (host, wire) = (NetNs::create(&pins[0]).await?, NetNs::create(&pins[1]).await?);
     let links = Links::open(&host).await?;
     let veth = Veth {
@@ -51,10 +51,10 @@ async fn measure(folder: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Ou
         gso_max: None,
     };
     links.add_veth(&veth).await?;
-    links.add_address("eth0", OWN.into(), 24).await?;
+    links.add_address("eth0", LOCAL_UNDERLAY.into(), 24).await?;
     let node = NodeNet::open(NetConfig {
-        run_dir: folder.join("run"),
-        underlay: OWN.into(),
+        run_dir: dir.join("run"),
+        underlay: LOCAL_UNDERLAY.into(),
         vxlan_port: VXLAN_PORT,
         tunnel: vec![],
         host_netns: Some(pins[0].clone()),
@@ -65,34 +65,34 @@ async fn measure(folder: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Ou
     let mut changes = vec![];
     for number in 0..CHANGES {
         let address = address(SERVICES * (BACKENDS + 1) + number);
-        table.endpoints.push(RemoteEndpoint { address, node_address: OTHER_INSIDE });
+        table.endpoints.push(RemoteEndpoint { address, node_address: PEER_OVERLAY });
         table.vips[7].backends.push(address);
         changes.push(timed(node.apply(table.clone())).await?);
     }
-    tell("endpoint more among 1000 services", "ms", &changes);
+    print_metric("endpoint more among 1000 services", "ms", &changes);
     let mut changes = vec![];
     for _ in 0..CHANGES {
         table.endpoints.pop();
         table.vips[7].backends.pop();
         changes.push(timed(node.apply(table.clone())).await?);
     }
-    tell("endpoint less among 1000 services", "ms", &changes);
-    let mut made = vec![];
+    print_metric("endpoint less among 1000 services", "ms", &changes);
+    let mut setup_times = vec![];
     for number in 0..CHANGES {
-        made.push(timed(container(&node, number)).await?);
+        setup_times.push(timed(container(&node, number)).await?);
     }
-    tell("network of a container", "ms", &made);
+    print_metric("network of a container", "ms", &setup_times);
     let server =
         node.run_in_sandbox("c0", || TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     std::thread::spawn(move || serve(&server));
-    let to = SocketAddr::from((address(0), PORT));
+    let target = SocketAddr::from((address(0), PORT));
     table.vips[0].backends = vec![container_address(0)];
     node.apply(table).await?;
-    let times = node.run_in_sandbox("c1", move || connect(to)).await??;
+    let times = node.run_in_sandbox("c1", move || connect(target)).await??;
     let longest = times.iter().copied().fold(0.0, f64::max);
     let stalls = times.iter().filter(|time| **time > 50.0).count();
-    tell("longest of 100,000 short connections", "ms", &[longest]);
-    tell("of them, longer than 50 ms", "", &[stalls as f64]);
+    print_metric("longest of 100,000 short connections", "ms", &[longest]);
+    print_metric("of them, longer than 50 ms", "", &[stalls as f64]);
     for number in 0..CHANGES {
         node.delete_sandbox(&format!("c{number}")).await?;
     }
@@ -100,19 +100,19 @@ async fn measure(folder: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Ou
     Ok(node.remove("bench").await?)
 }
 
-fn tell(name: &str, unit: &str, values: &[f64]) {
+fn print_metric(name: &str, unit: &str, values: &[f64]) {
     let values: Vec<String> = values.iter().map(|value| format!("{value:.3}")).collect();
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
 /// How long the work takes in milliseconds.
-async fn timed<T, E>(work: impl Future<Output = Result<T, E>>) -> Result<f64, E> {
-    let begun = Instant::now();
-    work.await?;
-    Ok(begun.elapsed().as_secs_f64() * 1000.0)
+async fn timed<T, E>(future: impl Future<Output = Result<T, E>>) -> Result<f64, E> {
+    let start = Instant::now();
+    future.await?;
+    Ok(start.elapsed().as_secs_f64() * 1000.0)
 }
 
-async fn container(node: &NodeNet, number: u32) -> Outcome<()> {
+async fn container(node: &NodeNet, number: u32) -> BenchResult<()> {
     let address = container_address(number);
     let attachment = Attachment::new("bench", address);
     node.create_sandbox(&format!("c{number}"), vec![attachment], vec![]).await?;
@@ -120,13 +120,13 @@ async fn container(node: &NodeNet, number: u32) -> Outcome<()> {
 }
 
 /// Milliseconds of each connection: opened, answered, closed by the server.
-fn connect(to: SocketAddr) -> io::Result<Vec<f64>> {
+fn connect(target: SocketAddr) -> io::Result<Vec<f64>> {
     let mut times = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {
-        let begun = Instant::now();
-        let mut stream = TcpStream::connect(to)?;
+        let start = Instant::now();
+        let mut stream = TcpStream::connect(target)?;
         stream.read_to_end(&mut Vec::new())?;
-        times.push(begun.elapsed().as_secs_f64() * 1000.0);
+        times.push(start.elapsed().as_secs_f64() * 1000.0);
     }
     Ok(times)
 }
@@ -141,7 +141,7 @@ fn serve(listener: &TcpListener) {
 fn table() -> NetworkTable {
     let backend = |service: u32, number: u32| address(SERVICES + service * BACKENDS + number);
     let backends = |service| (0..BACKENDS).map(move |number| backend(service, number));
-    let remote = |address| RemoteEndpoint { address, node_address: OTHER_INSIDE };
+    let remote = |address| RemoteEndpoint { address, node_address: PEER_OVERLAY };
     let vip = |service| Vip {
         address: address(service),
         backends: backends(service).collect(),
@@ -163,8 +163,8 @@ fn table() -> NetworkTable {
         encrypted: false,
         peers: vec![Peer {
             id: "other".into(),
-            underlay: OTHER.into(),
-            node_address: OTHER_INSIDE,
+            underlay: PEER_UNDERLAY.into(),
+            node_address: PEER_OVERLAY,
             mtu: None,
         }],
         endpoints: (0..SERVICES).flat_map(backends).map(remote).collect(),

@@ -24,11 +24,11 @@ use nix::sys::socket::{
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::netlink::link::{Links, Veth};
 use swarm_overlay_net::{Mesh, MeshPeer, TunnelSecret};
-use swarm_tunnel::cipher;
-use swarm_tunnel::client::Client;
-use swarm_tunnel::key::PrivateKey;
+use swarm_wireguard::cipher;
+use swarm_wireguard::client::Client;
+use swarm_wireguard::key::PrivateKey;
 
-use crate::bed::{Bed, Outcome, address, container, table, underlay};
+use crate::bed::{BenchResult, Testbed, address, container, table, underlay};
 
 /// Many short rounds, as the speed of the machine changes.
 const ROUNDS: usize = 15;
@@ -36,103 +36,104 @@ const ROUNDS: usize = 15;
 /// difference.
 const STREAMS: usize = 4;
 /// How long each stream lasts. What is sent in its first part, while the window grows, does not count.
-const TURN: Duration = Duration::from_millis(400);
+const STREAM_DURATION: Duration = Duration::from_millis(400);
 const WARM_UP: Duration = Duration::from_millis(100);
 /// The default of Linux. Algorithms that pace themselves by an estimate of the bandwidth would measure that estimate.
 const CONGESTION_CONTROL: &str = "cubic";
 const PORT: u16 = 5001;
-const PIECE: usize = 128 << 10;
+const CHUNK_SIZE: usize = 128 << 10;
 /// How long a device or a process may take to appear.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A path between two namespaces, to this address of the second one.
-struct Way {
+struct TestPath {
     name: &'static str,
     from: NetNs,
     to: NetNs,
     address: Ipv4Addr,
-    figures: Vec<f64>,
+    samples: Vec<f64>,
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() -> Outcome<()> {
-    let bed = Bed::new().await?;
+async fn main() -> BenchResult<()> {
+    let bed = Testbed::new().await?;
     start_tunnels(&bed).await?;
     let bare = [bed.hosts[0].ns.clone(), bed.hosts[1].ns.clone()];
-    let mut ways = vec![way("bare link", bare, underlay(1))];
-    ways.push(way("plain network", pair(&bed, 1, false).await?, address(1, 11)));
-    ways.push(way("encrypted network", pair(&bed, 2, true).await?, address(2, 11)));
-    ways.push(way("kernel VXLAN", bridged(&bed).await?, address(3, 11)));
+    let mut paths = vec![test_path("bare link", bare, underlay(1))];
+    paths.push(test_path("plain network", pair(&bed, 1, false).await?, address(1, 11)));
+    paths.push(test_path("encrypted network", pair(&bed, 2, true).await?, address(2, 11)));
+    paths.push(test_path("kernel VXLAN", bridged(&bed).await?, address(3, 11)));
     let peer = WireguardGo::start(&bed).await?;
     match &peer {
         Some(_) => {
-            let ends = [bed.hosts[0].ns.clone(), bed.hosts[1].ns.clone()];
-            ways.push(way("wireguard-go", ends, WireguardGo::ADDRESSES[1]));
+            let namespaces = [bed.hosts[0].ns.clone(), bed.hosts[1].ns.clone()];
+            paths.push(test_path("wireguard-go", namespaces, WireguardGo::ADDRESSES[1]));
         }
         None => println!("skipped: wireguard-go is not installed"),
     }
     let mut ciphers = vec![];
     for _ in 0..ROUNDS {
-        for way in &mut ways {
-            let figure = measure(way).await?;
-            way.figures.push(figure);
+        for path in &mut paths {
+            let throughput = measure(path).await?;
+            path.samples.push(throughput);
         }
-        ciphers.push(cipher_alone());
+        ciphers.push(cipher_throughput());
     }
-    report(&ways, &ciphers);
+    report(&paths, &ciphers);
     Ok(())
 }
 
-fn way(name: &'static str, [from, to]: [NetNs; 2], address: Ipv4Addr) -> Way {
-    Way { name, from, to, address, figures: vec![] }
+fn test_path(name: &'static str, [from, to]: [NetNs; 2], address: Ipv4Addr) -> TestPath {
+    TestPath { name, from, to, address, samples: vec![] }
 }
 
-fn report(ways: &[Way], ciphers: &[f64]) {
-    let line = |name: &str, unit: &str, values: &[f64]| {
+fn report(paths: &[TestPath], ciphers: &[f64]) {
+    let print_metric = |name: &str, unit: &str, values: &[f64]| {
         let values: Vec<String> = values.iter().map(|v| format!("{v:.3}")).collect();
         println!("{name}\t{unit}\t{}", values.join(","));
     };
-    for way in ways {
-        line(&format!("one stream, {}", way.name), "Gbit/s", &way.figures);
+    for path in paths {
+        print_metric(&format!("one stream, {}", path.name), "Gbit/s", &path.samples);
     }
-    for (one, other) in [(1, 0), (1, 3), (2, 3), (2, 4)] {
-        let (Some(one), Some(other)) = (ways.get(one), ways.get(other)) else { continue };
-        let shares = one.figures.iter().zip(&other.figures).map(|(a, b)| a / b);
-        let name = format!("one stream, {} : {}", one.name, other.name);
-        line(&name, "", &shares.collect::<Vec<_>>());
+    for (first, second) in [(1, 0), (1, 3), (2, 3), (2, 4)] {
+        let (Some(first), Some(second)) = (paths.get(first), paths.get(second)) else { continue };
+        let ratios = first.samples.iter().zip(&second.samples).map(|(a, b)| a / b);
+        let name = format!("one stream, {} : {}", first.name, second.name);
+        print_metric(&name, "", &ratios.collect::<Vec<_>>());
     }
-    line("encrypted and decrypted by all processors", "Gbit/s", ciphers);
-    let [_, _, encrypted, vxlan, ..] = ways else { return };
+    print_metric("encrypted and decrypted by all processors", "Gbit/s", ciphers);
+    let [_, _, encrypted, vxlan, ..] = paths else { return };
     // Each bit takes the time of the kernel's VXLAN and of the cipher.
-    let both =
-        vxlan.figures.iter().zip(ciphers).map(|(vxlan, cipher)| 1.0 / (1.0 + vxlan / cipher));
-    let best: Vec<f64> = both.collect();
-    line("encrypted at best : kernel VXLAN", "", &best);
-    let shares = encrypted.figures.iter().zip(&vxlan.figures).zip(&best);
-    let shares: Vec<f64> = shares.map(|((own, vxlan), best)| own / vxlan / best).collect();
-    line("one stream, encrypted network : at best", "", &shares);
+    let combined =
+        vxlan.samples.iter().zip(ciphers).map(|(vxlan, cipher)| 1.0 / (1.0 + vxlan / cipher));
+    let best: Vec<f64> = combined.collect();
+    print_metric("encrypted at best : kernel VXLAN", "", &best);
+    let ratios = encrypted.samples.iter().zip(&vxlan.samples).zip(&best);
+    let ratios: Vec<f64> =
+        ratios.map(|((measured, vxlan), best)| measured / vxlan / best).collect();
+    print_metric("one stream, encrypted network : at best", "", &ratios);
 }
 
 /// Gbit/s that are encrypted and decrypted if both processors, which the hosts share, do nothing else.
-fn cipher_alone() -> f64 {
-    let threads = [(); 2].map(|()| thread::spawn(|| cipher::rate(TURN)));
+fn cipher_throughput() -> f64 {
+    let threads = [(); 2].map(|()| thread::spawn(|| cipher::rate(STREAM_DURATION)));
     threads.into_iter().filter_map(|thread| thread.join().ok()).sum::<f64>() / 1e9
 }
 
 /// Gbit/s of one stream at a time.
-async fn measure(way: &Way) -> Outcome<f64> {
+async fn measure(path: &TestPath) -> BenchResult<f64> {
     let mut sum = 0.0;
     for _ in 0..STREAMS {
-        sum += stream(way).await?;
+        sum += stream(path).await?;
     }
     Ok(sum / STREAMS as f64)
 }
 
-async fn stream(way: &Way) -> Outcome<f64> {
-    let target = SocketAddrV4::new(way.address, PORT);
-    let listener = way.to.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
+async fn stream(path: &TestPath) -> BenchResult<f64> {
+    let target = SocketAddrV4::new(path.address, PORT);
+    let listener = path.to.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     let receiver = thread::spawn(move || receive(&listener));
-    way.from.run(move || send(target)).await??;
+    path.from.run(move || send(target)).await??;
     Ok(receiver.join().map_err(|_| "the receiver panicked")??)
 }
 
@@ -140,29 +141,30 @@ fn send(target: SocketAddrV4) -> io::Result<()> {
     let socket = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
     setsockopt(&socket, sockopt::TcpCongestion, &OsString::from(CONGESTION_CONTROL))?;
     connect(socket.as_raw_fd(), &SockaddrIn::from(target))?;
-    let (mut stream, piece, begun) = (TcpStream::from(socket), vec![7; PIECE], Instant::now());
-    while begun.elapsed() < TURN {
-        stream.write_all(&piece)?;
+    let (mut stream, buffer, start) =
+        (TcpStream::from(socket), vec![7; CHUNK_SIZE], Instant::now());
+    while start.elapsed() < STREAM_DURATION {
+        stream.write_all(&buffer)?;
     }
     Ok(())
 }
 
 fn receive(listener: &TcpListener) -> io::Result<f64> {
     let (mut stream, _) = listener.accept()?;
-    let (mut piece, begun, mut bytes) = (vec![0; PIECE], Instant::now(), 0);
-    while begun.elapsed() < TURN {
-        let length = stream.read(&mut piece)?;
-        if begun.elapsed() > WARM_UP {
+    let (mut buffer, start, mut bytes) = (vec![0; CHUNK_SIZE], Instant::now(), 0);
+    while start.elapsed() < STREAM_DURATION {
+        let length = stream.read(&mut buffer)?;
+        if start.elapsed() > WARM_UP {
             bytes += length;
         }
     }
     // Receives the rest, so that it does not slow down the next stream.
-    while stream.read(&mut piece)? > 0 {}
-    Ok(bytes as f64 * 8.0 / (TURN - WARM_UP).as_secs_f64() / 1e9)
+    while stream.read(&mut buffer)? > 0 {}
+    Ok(bytes as f64 * 8.0 / (STREAM_DURATION - WARM_UP).as_secs_f64() / 1e9)
 }
 
 /// A client on the first host and a server on the second.
-async fn pair(bed: &Bed, network: u8, encrypted: bool) -> Outcome<[NetNs; 2]> {
+async fn pair(bed: &Testbed, network: u8, encrypted: bool) -> BenchResult<[NetNs; 2]> {
     for (number, remote) in [11, 10].into_iter().enumerate() {
         let mut table = table(network, number as u8, &[remote]);
         table.encrypted = encrypted;
@@ -173,42 +175,42 @@ async fn pair(bed: &Bed, network: u8, encrypted: bool) -> Outcome<[NetNs; 2]> {
 }
 
 /// A namespace on each host, behind a bridge with a VXLAN device to the other host.
-async fn bridged(bed: &Bed) -> Outcome<[NetNs; 2]> {
-    let mut ends = vec![];
+async fn bridged(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
+    let mut namespaces = vec![];
     for (number, host) in bed.hosts.iter().enumerate() {
         let links = Links::open(&host.ns).await?;
         let bridge = links.add_bridge("bridged").await?;
-        let [own, other] = [number, 1 - number].map(|number| underlay(number as u8));
-        let ends_of = format!("local {own} remote {other}");
+        let [local, remote] = [number, 1 - number].map(|number| underlay(number as u8));
+        let endpoint_args = format!("local {local} remote {remote}");
         let device = "link add tunnel up master bridged type vxlan id 1 dstport 8472";
         let mut command = Command::new("ip");
-        command.args(device.split(' ')).args(ends_of.split(' '));
+        command.args(device.split(' ')).args(endpoint_args.split(' '));
         if !host.ns.run(move || command.status()).await??.success() {
             return Err("the kernel's VXLAN cannot be set up".into());
         }
-        let end = NetNs::create(&host.run_dir.join("bridged")).await?;
+        let ns = NetNs::create(&host.run_dir.join("bridged")).await?;
         let veth = Veth {
             name: "end",
             mac: None,
             controller: Some(bridge),
             peer: "eth0",
             peer_mac: None,
-            peer_ns: &end,
+            peer_ns: &ns,
             mtu: Some(1450),
             gso_max: None,
         };
         links.add_veth(&veth).await?;
-        let inside = Links::open(&end).await?;
+        let inside = Links::open(&ns).await?;
         inside.add_address("eth0", address(3, 10 + number as u8).into(), 24).await?;
         inside.set_up("eth0").await?;
         links.wait_ready("end").await?;
-        ends.push(end);
+        namespaces.push(ns);
     }
-    Ok([ends[0].clone(), ends[1].clone()])
+    Ok([namespaces[0].clone(), namespaces[1].clone()])
 }
 
 /// Runs the tunnel of both hosts, by threads of this process.
-async fn start_tunnels(bed: &Bed) -> Outcome<()> {
+async fn start_tunnels(bed: &Testbed) -> BenchResult<()> {
     let secret = TunnelSecret { epoch: 1, secret: [7; 32].into() };
     let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers };
     let mut peers = vec![];
@@ -221,7 +223,7 @@ async fn start_tunnels(bed: &Bed) -> Outcome<()> {
         let dir = host.run_dir.join("net/tunnel");
         let serve = move || {
             let process_dir = dir.clone();
-            thread::spawn(move || swarm_tunnel::process::run(&process_dir));
+            thread::spawn(move || swarm_wireguard::process::run(&process_dir));
             while Client::connect(&dir).is_err() {
                 thread::yield_now();
             }
@@ -239,15 +241,15 @@ impl WireguardGo {
     const PORT: u16 = 51820;
 
     /// None where it is not installed.
-    async fn start(bed: &Bed) -> Outcome<Option<Self>> {
-        let mut all = Self(vec![]);
+    async fn start(bed: &Testbed) -> BenchResult<Option<Self>> {
+        let mut processes = Self(vec![]);
         let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
         for (number, host) in bed.hosts.iter().enumerate() {
             let link = format!("wgbench{number}");
             let mut command = Command::new("wireguard-go");
             command.args(["-f", &link]).stdout(Stdio::null()).stderr(Stdio::null());
             match host.ns.run(move || command.spawn()).await? {
-                Ok(child) => all.0.push(child),
+                Ok(child) => processes.0.push(child),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) => return Err(error.into()),
             }
@@ -257,7 +259,7 @@ impl WireguardGo {
             links.add_address(&link, Self::ADDRESSES[number].into(), 24).await?;
             links.set_up(&link).await?;
         }
-        Ok(Some(all))
+        Ok(Some(processes))
     }
 }
 
@@ -271,7 +273,12 @@ impl Drop for WireguardGo {
 }
 
 /// Configures a link by WireGuard's protocol for programs.
-fn configure(link: &str, own: &[u8; 32], other: &[u8; 32], number: usize) -> Outcome<()> {
+fn configure(
+    link: &str,
+    private_key: &[u8; 32],
+    peer_key: &[u8; 32],
+    number: usize,
+) -> BenchResult<()> {
     let hex = |bytes: &[u8]| {
         bytes.iter().fold(String::new(), |mut text, byte| {
             // Writing to a string always succeeds.
@@ -279,30 +286,30 @@ fn configure(link: &str, own: &[u8; 32], other: &[u8; 32], number: usize) -> Out
             text
         })
     };
-    let public = PrivateKey::new(*other).public();
-    let (port, inside) = (WireguardGo::PORT, WireguardGo::ADDRESSES[number]);
+    let public = PrivateKey::new(*peer_key).public();
+    let (port, allowed_ip) = (WireguardGo::PORT, WireguardGo::ADDRESSES[number]);
     let text = format!(
         "set=1\nprivate_key={}\nlisten_port={port}\npublic_key={}\nendpoint={}:{port}\n\
-         allowed_ip={inside}/32\n\n",
-        hex(own),
+         allowed_ip={allowed_ip}/32\n\n",
+        hex(private_key),
         hex(public.bytes()),
         underlay(number as u8),
     );
     let path = Path::new("/var/run/wireguard").join(format!("{link}.sock"));
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut socket = loop {
         match UnixStream::connect(&path) {
             Ok(socket) => break socket,
-            Err(error) if begun.elapsed() > TIMEOUT => return Err(error.into()),
+            Err(error) if start.elapsed() > TIMEOUT => return Err(error.into()),
             Err(_) => thread::sleep(Duration::from_millis(10)),
         }
     };
     socket.write_all(text.as_bytes())?;
-    let mut answer = [0; 64];
-    let length = socket.read(&mut answer)?;
-    if !answer[..length].starts_with(b"errno=0") {
-        let answer = String::from_utf8_lossy(&answer[..length]);
-        return Err(format!("wireguard-go has refused its configuration: {answer}").into());
+    let mut response = [0; 64];
+    let length = socket.read(&mut response)?;
+    if !response[..length].starts_with(b"errno=0") {
+        let response = String::from_utf8_lossy(&response[..length]);
+        return Err(format!("wireguard-go has refused its configuration: {response}").into());
     }
     Ok(())
 }

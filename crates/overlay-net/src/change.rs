@@ -7,7 +7,7 @@ use std::fmt;
 use crate::netfilter::nftables::TableState;
 
 /// Names of each kind that a summary lists; further ones are counted.
-const LISTED: usize = 3;
+const MAX_LISTED_NAMES: usize = 3;
 
 /// Kinds of objects in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,7 +23,7 @@ pub enum ObjectKind {
     /// A route of the main table.
     Route,
     /// A permanent neighbour.
-    Neighbour,
+    Neighbor,
     /// A forwarding entry of a VXLAN device: which node has a hardware address.
     ForwardingEntry,
     /// A rule that routes packets by their mark or source.
@@ -57,7 +57,7 @@ impl ObjectKind {
         Self::Link,
         Self::Address,
         Self::Route,
-        Self::Neighbour,
+        Self::Neighbor,
         Self::ForwardingEntry,
         Self::PolicyRoute,
         Self::Nftables,
@@ -71,7 +71,7 @@ impl ObjectKind {
             Self::Link => "link",
             Self::Address => "address",
             Self::Route => "route",
-            Self::Neighbour => "neighbour",
+            Self::Neighbor => "neighbour",
             Self::ForwardingEntry => "forwarding entry",
             Self::PolicyRoute => "policy route",
             Self::Nftables => "nftables object",
@@ -86,15 +86,15 @@ impl fmt::Display for ObjectKind {
 }
 
 impl Changes {
-    pub fn note(&mut self, kind: ObjectKind, name: impl ToString) {
+    pub fn record(&mut self, kind: ObjectKind, name: impl ToString) {
         self.list.push(Change { kind, name: name.to_string() });
     }
 
     /// Notes that the rules were set. `before` is the state in which they were found.
-    pub fn note_rules(&mut self, before: TableState) {
+    pub fn record_rules(&mut self, before: TableState) {
         match before {
             TableState::Changed(objects) => {
-                objects.into_iter().for_each(|object| self.note(ObjectKind::Nftables, object));
+                objects.into_iter().for_each(|object| self.record(ObjectKind::Nftables, object));
             }
             TableState::Unchanged | TableState::Unknown => self.routine += 1,
         }
@@ -115,14 +115,14 @@ pub fn summary(changes: &[Change]) -> String {
     for change in changes {
         kinds.entry(change.kind).or_default().push(&change.name);
     }
-    let words = kinds.into_iter().map(|(kind, names)| {
-        let listed = names[..names.len().min(LISTED)].join(", ");
-        match names.len().saturating_sub(LISTED) {
+    let parts = kinds.into_iter().map(|(kind, names)| {
+        let listed = names[..names.len().min(MAX_LISTED_NAMES)].join(", ");
+        match names.len().saturating_sub(MAX_LISTED_NAMES) {
             0 => format!("{kind} {listed}"),
             more => format!("{kind} {listed} and {more} more"),
         }
     });
-    words.collect::<Vec<_>>().join("; ")
+    parts.collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -130,11 +130,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_names_a_few_of_each_kind_and_counts_the_rest() {
+    fn summary_truncates_names_per_kind() {
         let mut changes = Changes::default();
-        changes.note(ObjectKind::Route, "10.0.1.1/32");
-        changes.note(ObjectKind::Link, "vx1");
-        (2..6).for_each(|n| changes.note(ObjectKind::Route, format!("10.0.1.{n}/32")));
+        changes.record(ObjectKind::Route, "10.0.1.1/32");
+        changes.record(ObjectKind::Link, "vx1");
+        (2..6).for_each(|n| changes.record(ObjectKind::Route, format!("10.0.1.{n}/32")));
         let text = summary(&changes.into_repairs());
         let routes = "route 10.0.1.1/32, 10.0.1.2/32, 10.0.1.3/32 and 2 more";
         assert_eq!(text, format!("link vx1; {routes}"));

@@ -18,7 +18,7 @@ pub enum NetError {
         "network {0} is encrypted, and the managers have not told this node the cluster's secret \
          yet"
     )]
-    NoSecretYet(String),
+    SecretUnavailable(String),
     /// No table of this network was applied on this node.
     #[error("network {0} is not present on this node")]
     UnknownNetwork(String),
@@ -34,14 +34,14 @@ pub enum NetError {
         sandbox: String,
     },
     /// A host port is held by another container or by a process of the host.
-    #[error("port {port}/{protocol} wanted by {wanted_by} is already used by {holder}")]
-    PortTaken {
+    #[error("port {port}/{protocol} wanted by {requested_by} is already used by {holder}")]
+    PortInUse {
         /// The port number on the host.
         port: u16,
         /// `tcp` or `udp`.
         protocol: &'static str,
         /// The sandbox that requested it.
-        wanted_by: String,
+        requested_by: String,
         /// Whoever has the port.
         holder: String,
     },
@@ -49,18 +49,18 @@ pub enum NetError {
     #[error("make a user namespace: {0}")]
     UserNamespace(#[source] io::Error),
     /// The kernel refused an operation.
-    #[error("{what}: {source}")]
+    #[error("{operation}: {source}")]
     Kernel {
         /// The operation and the object, for example `add route 10.0.0.3/32`.
-        what: String,
+        operation: String,
         /// The kernel's answer.
         source: io::Error,
     },
 }
 
 impl NetError {
-    pub(crate) fn kernel(what: impl Into<String>, source: impl Into<io::Error>) -> Self {
-        Self::Kernel { what: what.into(), source: source.into() }
+    pub(crate) fn kernel(operation: impl Into<String>, source: impl Into<io::Error>) -> Self {
+        Self::Kernel { operation: operation.into(), source: source.into() }
     }
 
     /// The kernel's error number, if the kernel refused an operation.
@@ -72,12 +72,12 @@ impl NetError {
     }
 
     /// Whether the kernel refused because the object exists.
-    pub(crate) fn exists(&self) -> bool {
+    pub(crate) fn is_already_exists(&self) -> bool {
         self.errno() == Some(libc::EEXIST)
     }
 
     /// Whether the kernel refused because the object does not exist.
-    pub(crate) fn absent(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         matches!(
             self.errno(),
             Some(libc::ENODEV | libc::ENOENT | libc::ESRCH | libc::EADDRNOTAVAIL)
@@ -89,24 +89,24 @@ pub(crate) type Result<T, E = NetError> = std::result::Result<T, E>;
 
 /// Adds the operation's name to an error of the netlink library.
 pub(crate) trait Context<T> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T>;
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T>;
 }
 
 impl<T> Context<T> for Result<T, rtnetlink::Error> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|error| NetError::kernel(what(), netlink_io(error)))
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|error| NetError::kernel(operation(), netlink_io(error)))
     }
 }
 
 impl<T> Context<T> for io::Result<T> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|error| NetError::kernel(what(), error))
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|error| NetError::kernel(operation(), error))
     }
 }
 
 impl<T> Context<T> for nix::Result<T> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|errno| NetError::kernel(what(), errno))
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|errno| NetError::kernel(operation(), errno))
     }
 }
 

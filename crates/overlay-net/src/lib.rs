@@ -3,7 +3,7 @@
 //!
 //! A container's `eth0` ends in the namespace of its network on this node. There packets are routed by /32 routes: to a
 //! container of this node, through the VXLAN device to another node (for an encrypted network through a TAP device, which
-//! `swarmd-tunnel` holds), or through the uplink to the host's namespace. Virtual addresses are rewritten where packets enter
+//! `swarmd-wireguard` holds), or through the uplink to the host's namespace. Virtual addresses are rewritten where packets enter
 //! the network's namespace, published ports first in the host's namespace and then in the network's. Replies leave by the node
 //! that the request came in by, so that containers see clients' real addresses.
 //!
@@ -17,9 +17,9 @@
 //! - `record`: what survives a restart; `naming`, `uplink`: names and addresses of what is made.
 
 mod change;
-mod difference;
 mod error;
 pub mod kernel;
+mod map_diff;
 mod naming;
 mod netfilter;
 pub mod netlink;
@@ -34,17 +34,17 @@ mod testbed;
 mod tunnel;
 mod uplink;
 
-pub use self::kernel::ping::answering;
+pub use self::kernel::ping::ping_all;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summary};
 pub use error::NetError;
 pub use node::{NetConfig, NodeNet, Repair, VXLAN_PORT};
 pub use probe::{PathReport, ProbeReport};
-pub use swarm_tunnel::key::PublicKey;
-pub use swarm_tunnel::keyring::Secret as TunnelSecret;
-pub use swarm_tunnel::protocol::Status as TunnelStatus;
+pub use swarm_wireguard::key::PublicKey;
+pub use swarm_wireguard::keyring::Secret as TunnelSecret;
+pub use swarm_wireguard::protocol::Status as TunnelStatus;
 pub use table::{
-    Applied, Attachment, Balance, HostPort, IDLE_MAX, IngressPort, Ipv6Subnet, MacvlanMode,
+    ApplyResult, Attachment, Balance, HostPort, IDLE_MAX, IngressPort, Ipv6Subnet, MacvlanMode,
     MacvlanNetwork, NODE_PREFIX, NetworkTable, Peer, Policy, Protocol, RemoteEndpoint, Sandbox,
     Vip,
 };

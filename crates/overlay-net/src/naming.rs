@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_the_same_from_version_to_version() {
+    fn names_are_stable_across_versions() {
         assert_eq!(veth("a", "b"), "cab40d7820d40");
     }
 }

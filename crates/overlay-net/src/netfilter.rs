@@ -1,5 +1,5 @@
 //! Netfilter in one namespace: nftables and connection tracking. It knows how rules are written, not what they are for: that is
-//! in `rules`. Why nftables are encoded here is said in `docs/adr/0027-nftables-are-encoded-by-this-project.md`.
+//! in `rules`. Why nftables are encoded here is said in `docs/adr/0027-nftables-encoder.md`.
 //!
 //! - [`nftables`]: this crate's table of a namespace: transactions, and whether anybody else has changed it.
 //! - [`batch`], [`rule`]: the messages of a transaction.

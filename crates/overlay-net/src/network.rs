@@ -18,11 +18,11 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 
-pub(crate) use self::interfaces::Station;
+pub(crate) use self::interfaces::LocalEndpointLink;
 use self::interfaces::{Interfaces, Uplink};
 use self::routing::Routing;
 pub(crate) use self::routing::{KernelState, Replaced};
-pub(crate) use self::ruleset::{NodePart, inner_ports, ruleset};
+pub(crate) use self::ruleset::{NodeRuleInputs, inner_ports, ruleset};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
@@ -31,7 +31,7 @@ use crate::naming;
 use crate::netfilter::conntrack::Flows;
 use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::{Link, Links, Route, Veth, Vxlan};
-use crate::probe::Echo;
+use crate::probe::EchoServer;
 use crate::record::NetworkRecord;
 use crate::rules::network::NetworkRules;
 use crate::table::{Attachment, NetworkTable};
@@ -39,8 +39,8 @@ use crate::tunnel::LocalEndpoint;
 use crate::uplink;
 
 /// How often a VXLAN device is tried again: one whose namespace has just ended lingers for a moment.
-const VXLAN_TRIES: u32 = 30;
-const VXLAN_PAUSE: Duration = Duration::from_millis(100);
+const VXLAN_MAX_ATTEMPTS: u32 = 30;
+const VXLAN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The host, as networks need it.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl Host {
         *self.endpoint.lock()
     }
 
-    pub fn move_to(&self, endpoint: LocalEndpoint) {
+    pub fn set_endpoint(&self, endpoint: LocalEndpoint) {
         *self.endpoint.lock() = endpoint;
     }
 }
@@ -76,12 +76,12 @@ pub(crate) struct Network {
     pub flows: Flows,
     nftables: Nftables,
     rules: Option<NetworkRules>,
-    echo: Option<Echo>,
+    echo: Option<EchoServer>,
 }
 
 /// The namespace of a network as it was found.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct ObservedState<'a> {
     /// This node's containers, each with the name of its link, by address.
     pub containers: &'a BTreeMap<Ipv4Addr, (String, Attachment)>,
     pub links: &'a [Link],
@@ -97,7 +97,7 @@ impl Network {
             links.set_up("lo").await?;
             // The tunnel process distributes packets over its own threads. Distributing them again only costs.
             if !record.encrypted {
-                rps::share(&ns).await?;
+                rps::enable_rps(&ns).await?;
             }
         }
         sysctl::write(&ns, sysctl::network(record.ipv6.is_some())).await?;
@@ -116,25 +116,25 @@ impl Network {
         &mut self,
         host: &Host,
         table: &NetworkTable,
-        found: Found<'_>,
+        observed: ObservedState<'_>,
         changes: &mut Changes,
     ) -> Result<(KernelState, Replaced)> {
         let before = changes.len();
-        self.set_trunks(host, found.links, changes).await?;
-        let relisted = if changes.len() > before { Some(self.links.list().await?) } else { None };
-        let links = relisted.as_deref().unwrap_or(found.links);
+        self.ensure_trunks(host, observed.links, changes).await?;
+        let refreshed = if changes.len() > before { Some(self.links.list().await?) } else { None };
+        let links = refreshed.as_deref().unwrap_or(observed.links);
         let index = |name: &str| links.iter().find(|l| l.name == name).map(|l| l.index);
         let lo = links.iter().find(|link| link.name == "lo");
         let lo = lo.ok_or_else(|| NetError::kernel("look up link lo", nix::Error::ENODEV))?;
         if !lo.up {
             self.links.set_up(&lo.name).await?;
-            changes.note(ObjectKind::Link, &lo.name);
+            changes.record(ObjectKind::Link, &lo.name);
         }
-        self.set_addresses(lo.index, changes).await?;
+        self.sync_addresses(lo.index, changes).await?;
         if let Some(subnet) = self.record.ipv6 {
-            self.set_ipv6_addresses(subnet, lo.index, changes).await?;
+            self.sync_ipv6_addresses(subnet, lo.index, changes).await?;
         }
-        let containers = found.containers;
+        let containers = observed.containers;
         let interfaces = Interfaces {
             vxlan: index(&naming::vxlan(self.record.vni)),
             uplink: index(naming::UPLINK_PEER)
@@ -142,42 +142,42 @@ impl Network {
             containers: containers
                 .iter()
                 .filter_map(|(address, (name, attachment))| {
-                    Some((*address, Station::new(attachment, *address, index(name)?)))
+                    Some((*address, LocalEndpointLink::new(attachment, *address, index(name)?)))
                 })
                 .collect(),
         };
         let mut routing = self.read_routing().await?;
         // The routes of containers that are being deleted go with their links.
-        let is_leaving = |link: &&Link| {
+        let is_detaching = |link: &&Link| {
             link.name.starts_with(naming::VETH_PREFIX)
                 && !containers.values().any(|(name, _)| *name == link.name)
         };
-        routing.forget(&links.iter().filter(is_leaving).map(|link| link.index).collect());
-        self.change_routing(table, KernelState { interfaces, routing }, changes).await
+        routing.exclude_links(&links.iter().filter(is_detaching).map(|link| link.index).collect());
+        self.update_routing(table, KernelState { interfaces, routing }, changes).await
     }
 
     /// Adds the routing that the table asks for to what is there, given that links and addresses are right. What is not wanted
     /// any more is left for [`Network::remove_replaced`]: it must stay until no rule sends anybody there.
-    pub async fn change_routing(
+    pub async fn update_routing(
         &mut self,
         table: &NetworkTable,
-        present: KernelState,
+        current: KernelState,
         changes: &mut Changes,
     ) -> Result<(KernelState, Replaced)> {
-        let KernelState { interfaces, routing: old } = present;
-        let routing = Routing::wanted(table, self.record.ipv6, &interfaces);
+        let KernelState { interfaces, routing: old } = current;
+        let routing = Routing::desired(table, self.record.ipv6, &interfaces);
         self.add_routing(&old, &routing, changes).await?;
-        self.answer_probes(table).await;
+        self.update_echo_server(table).await;
         let replaced =
             Replaced { routing: old, backends: self.removed_backends(table, &interfaces) };
         Ok((KernelState { interfaces, routing }, replaced))
     }
 
     /// Answers the probes of other nodes. A failure is tried again with the next table: containers do not depend on it.
-    async fn answer_probes(&mut self, table: &NetworkTable) {
+    async fn update_echo_server(&mut self, table: &NetworkTable) {
         let address = self.record.node_address;
         if self.record.vni != 0 && self.echo.as_ref().is_none_or(|echo| echo.address != address) {
-            match Echo::open(self.ns(), address).await {
+            match EchoServer::open(self.ns(), address).await {
                 Ok(echo) => self.echo = Some(echo),
                 Err(error) => tracing::debug!(
                     network = self.record.name, %error,
@@ -194,22 +194,22 @@ impl Network {
     pub async fn set_rules(&mut self, rules: NetworkRules, changes: &mut Changes) -> Result<()> {
         let state = self.nftables.state().await?;
         let batch = match (&self.rules, &state) {
-            (Some(old), TableState::Unchanged) => rules.change(old),
+            (Some(old), TableState::Unchanged) => rules.diff(old),
             _ => rules.replace(),
         };
         if batch.is_empty() {
             return Ok(());
         }
         self.rules = None;
-        let what = || format!("set the rules of network {}", self.record.name);
-        self.nftables.commit(batch, what).await?;
+        let operation = || format!("set the rules of network {}", self.record.name);
+        self.nftables.commit(batch, operation).await?;
         self.rules = Some(rules);
-        changes.note_rules(state);
+        changes.record_rules(state);
         Ok(())
     }
 
     /// Writes the settings of the namespace that are not as they should be; returns them.
-    pub async fn restore_settings(&self) -> Result<Vec<String>> {
+    pub async fn restore_sysctls(&self) -> Result<Vec<String>> {
         let mut settings = sysctl::network(self.record.ipv6.is_some());
         if self.record.vni != 0 {
             settings.extend(sysctl::trunk(&naming::vxlan(self.record.vni)));
@@ -221,14 +221,14 @@ impl Network {
     }
 
     /// Reads what the rules are, so that a change by another program can be named.
-    pub async fn remember_rules(&mut self) -> Result<()> {
-        self.nftables.remember().await
+    pub async fn snapshot_rules(&mut self) -> Result<()> {
+        self.nftables.capture_inventory().await
     }
 
     /// Deletes the tracked connections of containers that are gone.
-    async fn delete_flows(&self, gone: Vec<Ipv4Addr>) -> Result<()> {
-        if !gone.is_empty() {
-            self.flows.delete(move |flow| gone.iter().any(|a| flow.touches(*a))).await?;
+    async fn delete_flows(&self, removed: Vec<Ipv4Addr>) -> Result<()> {
+        if !removed.is_empty() {
+            self.flows.delete(move |flow| removed.iter().any(|a| flow.involves(*a))).await?;
         }
         Ok(())
     }
@@ -250,8 +250,8 @@ impl Network {
             table.vips.iter().flat_map(|vip| vip.backends.iter().copied()).collect()
         };
         let Some(last) = &self.table else { return vec![] };
-        let (before, now) = (backends(last), backends(table));
-        let mut removed: Vec<_> = before.difference(&now).copied().collect();
+        let (old, new) = (backends(last), backends(table));
+        let mut removed: Vec<_> = old.difference(&new).copied().collect();
         removed.retain(|address| !interfaces.containers.contains_key(address));
         if !removed.is_empty() {
             let remote: BTreeSet<_> = table.endpoints.iter().map(|e| e.address).collect();
@@ -261,39 +261,44 @@ impl Network {
     }
 
     /// Makes the links to the other nodes and to the host, as far as they are missing or wrong.
-    async fn set_trunks(&self, host: &Host, links: &[Link], changes: &mut Changes) -> Result<()> {
+    async fn ensure_trunks(
+        &self,
+        host: &Host,
+        links: &[Link],
+        changes: &mut Changes,
+    ) -> Result<()> {
         let is_trunk = |link: &&Link| link.vxlan.is_some() || link.tap;
-        for link in links.iter().filter(is_trunk).filter(|l| !self.is_trunk_right(l, host)) {
+        for link in links.iter().filter(is_trunk).filter(|l| !self.is_trunk_valid(l, host)) {
             self.links.delete(&link.name).await?;
-            changes.note(ObjectKind::Link, &link.name);
+            changes.record(ObjectKind::Link, &link.name);
         }
-        let right = || links.iter().filter(|link| self.is_trunk_right(link, host));
-        for link in right().filter(|link| link.mtu != self.record.mtu) {
+        let valid_trunks = || links.iter().filter(|link| self.is_trunk_valid(link, host));
+        for link in valid_trunks().filter(|link| link.mtu != self.record.mtu) {
             self.links.set_mtu(&link.name, self.record.mtu).await?;
-            changes.note(ObjectKind::Link, &link.name);
+            changes.record(ObjectKind::Link, &link.name);
         }
-        if self.record.vni != 0 && right().next().is_none() {
+        if self.record.vni != 0 && valid_trunks().next().is_none() {
             if self.record.encrypted {
                 self.add_tap().await?;
             } else {
                 self.add_vxlan(host).await?;
             }
-            changes.note(ObjectKind::Link, naming::vxlan(self.record.vni));
+            changes.record(ObjectKind::Link, naming::vxlan(self.record.vni));
         }
         let has_uplink = links.iter().any(|link| link.name == naming::UPLINK_PEER && link.up);
         if !self.record.internal {
-            return self.set_uplink(host, has_uplink, changes).await;
+            return self.ensure_uplink(host, has_uplink, changes).await;
         }
         if has_uplink {
             let uplink = naming::uplink(&self.record.id);
             host.links.delete(&uplink).await?;
-            changes.note(ObjectKind::Link, uplink);
+            changes.record(ObjectKind::Link, uplink);
         }
         Ok(())
     }
 
     /// Whether the link is the network's link to the other nodes, and as it should be but for its MTU.
-    fn is_trunk_right(&self, link: &Link, host: &Host) -> bool {
+    fn is_trunk_valid(&self, link: &Link, host: &Host) -> bool {
         let has_kind = if self.record.encrypted {
             link.tap
         } else {
@@ -314,11 +319,11 @@ impl Network {
         }
     }
 
-    /// Makes the TAP device of an encrypted network. No packet leaves it unless `swarmd-tunnel` has it open.
+    /// Makes the TAP device of an encrypted network. No packet leaves it unless `swarmd-wireguard` has it open.
     async fn add_tap(&self) -> Result<()> {
         let name = naming::vxlan(self.record.vni);
-        let (device, what) = (name.clone(), || format!("add link {name}"));
-        self.ns().run(move || tap::open_here(&device)).await?.context(what)?;
+        let (device, operation) = (name.clone(), || format!("add link {name}"));
+        self.ns().run(move || tap::open_or_create(&device)).await?.context(operation)?;
         let mac = naming::node_mac(self.record.node_address);
         self.links.configure(&name, mac, self.record.mtu).await?;
         sysctl::write(self.ns(), sysctl::trunk(&name)).await
@@ -326,56 +331,66 @@ impl Network {
 
     async fn add_vxlan(&self, host: &Host) -> Result<()> {
         let name = naming::vxlan(self.record.vni);
-        let shape = (naming::node_mac(self.record.node_address), self.record.mtu);
+        let mac_and_mtu = (naming::node_mac(self.record.node_address), self.record.mtu);
         let vxlan = self.vxlan(host);
         for attempt in 1.. {
-            match host.links.add_vxlan(&name, &vxlan, shape, self.ns()).await {
-                Err(error) if error.exists() && attempt < VXLAN_TRIES => {
-                    tokio::time::sleep(VXLAN_PAUSE).await;
+            match host.links.add_vxlan(&name, &vxlan, mac_and_mtu, self.ns()).await {
+                Err(error) if error.is_already_exists() && attempt < VXLAN_MAX_ATTEMPTS => {
+                    tokio::time::sleep(VXLAN_RETRY_DELAY).await;
                 }
                 Err(error) => return Err(error),
                 Ok(()) => break,
             }
         }
         let device = name.clone();
-        self.ns().run(move || rps::follow_programs_here(&device)).await?;
+        self.ns().run(move || rps::enable_link_rfs(&device)).await?;
         sysctl::write(self.ns(), sysctl::trunk(&name)).await
     }
 
     /// Makes the pair of links to the host with its addresses and routes, as far as they are missing.
-    async fn set_uplink(&self, host: &Host, has_peer: bool, changes: &mut Changes) -> Result<()> {
+    async fn ensure_uplink(
+        &self,
+        host: &Host,
+        has_peer: bool,
+        changes: &mut Changes,
+    ) -> Result<()> {
         let name = naming::uplink(&self.record.id);
         let network_end = uplink::network_end(self.record.slot);
         let host_end = uplink::host_end(self.record.slot);
         if !has_peer || host.links.find(&name).await?.is_none_or(|link| !link.up) {
             self.add_uplink(host, &name, network_end).await?;
-            changes.note(ObjectKind::Link, &name);
+            changes.record(ObjectKind::Link, &name);
         }
         let link = host.links.index(&name).await?;
         if host.links.ensure_address(link, host_end).await? {
-            changes.note(ObjectKind::Address, host_end);
+            changes.record(ObjectKind::Address, host_end);
         }
         // The host's routes are not listed: there may be very many.
         let route = host.links.lookup_route(network_end).await.ok();
         if route.map(|route| route.link) != Some(link) {
             host.links.set_route(Ipv4Net::from(network_end), Route::Link { link }).await?;
-            changes.note(ObjectKind::Route, network_end);
+            changes.record(ObjectKind::Route, network_end);
         }
         if self.record.reachable {
-            self.set_host_routes(host, link, changes).await?;
+            self.ensure_host_routes(host, link, changes).await?;
         }
         Ok(())
     }
 
     /// Leads the host to the containers' own addresses.
-    async fn set_host_routes(&self, host: &Host, link: u32, changes: &mut Changes) -> Result<()> {
+    async fn ensure_host_routes(
+        &self,
+        host: &Host,
+        link: u32,
+        changes: &mut Changes,
+    ) -> Result<()> {
         let gateway = uplink::network_end(self.record.slot);
         for subnet in self.record.subnets() {
             let Some(first) = subnet.hosts().next() else { continue };
             let route = host.links.lookup_route(first).await.ok();
             if route.map(|route| route.link) != Some(link) {
                 host.links.set_route(subnet, Route::Via { gateway, link }).await?;
-                changes.note(ObjectKind::Route, subnet);
+                changes.record(ObjectKind::Route, subnet);
             }
         }
         Ok(())
@@ -399,29 +414,29 @@ impl Network {
         sysctl::write(host.links.ns(), sysctl::host_uplink(name)).await?;
         sysctl::write(self.ns(), sysctl::trunk(naming::UPLINK_PEER)).await?;
         let peer = self.links.index(naming::UPLINK_PEER).await?;
-        self.links.add_address_at(peer, IpAddr::V4(address), 32, true).await
+        self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await
     }
 
     /// Gives the namespace the addresses of the gateway, of this node and of the uplink, and removes others from `lo`.
-    async fn set_addresses(&self, lo: u32, changes: &mut Changes) -> Result<()> {
-        let present = self.links.addresses().await?;
-        let mut wanted = vec![(lo, self.record.gateway), (lo, self.record.node_address)];
+    async fn sync_addresses(&self, lo: u32, changes: &mut Changes) -> Result<()> {
+        let current = self.links.addresses().await?;
+        let mut desired = vec![(lo, self.record.gateway), (lo, self.record.node_address)];
         if !self.record.internal {
             let uplink = self.links.index(naming::UPLINK_PEER).await?;
-            wanted.push((uplink, uplink::network_end(self.record.slot)));
+            desired.push((uplink, uplink::network_end(self.record.slot)));
         }
-        for (link, address) in &wanted {
-            if !present.contains(&(*link, *address)) {
-                self.links.add_address_at(*link, IpAddr::V4(*address), 32, true).await?;
-                changes.note(ObjectKind::Address, address);
+        for (link, address) in &desired {
+            if !current.contains(&(*link, *address)) {
+                self.links.add_address_by_index(*link, IpAddr::V4(*address), 32, true).await?;
+                changes.record(ObjectKind::Address, address);
             }
         }
         let stale = |(link, address): &&(u32, Ipv4Addr)| {
-            *link == lo && !address.is_loopback() && !wanted.contains(&(*link, *address))
+            *link == lo && !address.is_loopback() && !desired.contains(&(*link, *address))
         };
-        for (link, address) in present.iter().filter(stale) {
+        for (link, address) in current.iter().filter(stale) {
             self.links.delete_address(*link, *address).await?;
-            changes.note(ObjectKind::Address, address);
+            changes.record(ObjectKind::Address, address);
         }
         Ok(())
     }

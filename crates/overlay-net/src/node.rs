@@ -9,7 +9,6 @@
 //! - `host`: what the host has that networks depend on.
 //! - `repair`: finds and corrects what other programs have changed.
 
-mod adopt;
 mod attach;
 mod host;
 mod host_ports;
@@ -17,6 +16,7 @@ mod macvlan;
 mod mesh;
 mod port_reservation;
 mod repair;
+mod restore;
 mod sandbox;
 mod sockets;
 
@@ -40,10 +40,14 @@ use crate::netfilter::conntrack::{Flow, Flows};
 use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::Link;
 use crate::network::underlay::Underlay;
-use crate::network::{Found, Host, KernelState, Network, NodePart, Replaced, inner_ports, ruleset};
+use crate::network::{
+    Host, KernelState, Network, NodeRuleInputs, ObservedState, Replaced, inner_ports, ruleset,
+};
 use crate::record::{NetworkRecord, Records, SandboxRecord};
 use crate::rules::host::{DataPath, HostRules};
-use crate::table::{Applied, Attachment, IngressPort, NetworkTable, Protocol, check_id, ipv4};
+use crate::table::{
+    ApplyResult, Attachment, IngressPort, NetworkTable, Protocol, ipv4, validate_id,
+};
 use crate::tunnel::{Tunnel, mesh_port};
 use crate::uplink;
 
@@ -59,7 +63,7 @@ pub struct NetConfig {
     pub underlay: IpAddr,
     /// UDP port of VXLAN, the same on all nodes; usually [`VXLAN_PORT`].
     pub vxlan_port: u16,
-    /// The program that carries encrypted networks, `swarmd-tunnel`, and its arguments.
+    /// The program that carries encrypted networks, `swarmd-wireguard`, and its arguments.
     pub tunnel: Vec<OsString>,
     /// The host's namespace. When absent, it is the one of the calling thread.
     pub host_netns: Option<PathBuf>,
@@ -101,9 +105,9 @@ struct State {
 
 /// What a table is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Basis {
+enum Baseline {
     /// With what was made last, where that is known.
-    Memory,
+    Cached,
     /// With what the kernel has.
     Kernel,
 }
@@ -133,13 +137,13 @@ impl NodeNet {
     /// alone. If the last table was applied successfully, only the difference to it is made; what other programs have changed
     /// since is left to [`NodeNet::repair`]. Connections of endpoints that are no longer listed are ended, those of the others
     /// survive.
-    pub async fn apply(&self, table: NetworkTable) -> Result<Applied> {
-        table.check()?;
+    pub async fn apply(&self, table: NetworkTable) -> Result<ApplyResult> {
+        table.validate()?;
         let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
         let table = Arc::new(table);
-        self.reconcile(&mut state, &table, Basis::Memory, &mut changes).await?;
+        self.reconcile(&mut state, &table, Baseline::Cached, &mut changes).await?;
         self.set_host_rules(&mut state, &mut changes).await?;
-        Ok(Applied { changes: changes.len(), mtu: state.network(&table.id)?.record.mtu })
+        Ok(ApplyResult { changes: changes.len(), mtu: state.network(&table.id)?.record.mtu })
     }
 
     /// Makes the network's namespace and everything in it as the table says.
@@ -147,38 +151,38 @@ impl NodeNet {
         &self,
         state: &mut State,
         table: &Arc<NetworkTable>,
-        basis: Basis,
+        baseline: Baseline,
         changes: &mut Changes,
     ) -> Result<()> {
         // Whatever fails from here on, the next application reads the state from the kernel.
-        let last = state.networks.get_mut(&table.id).and_then(|network| network.state.take());
-        let is_same = self.open_network(state, table, changes).await?;
-        let changed = match last.filter(|_| is_same && basis == Basis::Memory) {
-            Some(last) => {
-                state.network_mut(&table.id)?.change_routing(table, last, changes).await.ok()
+        let cached = state.networks.get_mut(&table.id).and_then(|network| network.state.take());
+        let is_unchanged = self.open_network(state, table, changes).await?;
+        let updated = match cached.filter(|_| is_unchanged && baseline == Baseline::Cached) {
+            Some(cached) => {
+                state.network_mut(&table.id)?.update_routing(table, cached, changes).await.ok()
             }
             None => None,
         };
-        let (now, replaced) = match changed {
-            Some(changed) => changed,
+        let (current, replaced) = match updated {
+            Some(updated) => updated,
             // If the difference could not be made, another program has removed something that it builds on.
             None => match self.reconcile_kernel(state, table, changes).await {
                 // That may also happen to what was just read. The second attempt reads it again.
                 Err(NetError::Kernel { .. }) => {
                     self.reconcile_kernel(state, table, changes).await?
                 }
-                reconciled => reconciled?,
+                result => result?,
             },
         };
         let network = state.network_mut(&table.id)?;
-        if let Some(device) = now.interfaces.vxlan.filter(|_| table.encrypted) {
+        if let Some(device) = current.interfaces.vxlan.filter(|_| table.encrypted) {
             self.inner.tunnel.set_network(table, (device, network.ns().clone())).await?;
         }
         network.table = Some(Arc::clone(table));
         state.set_network_rules(&table.id, changes).await?;
         let network = state.network_mut(&table.id)?;
-        network.remove_replaced(replaced, &now, changes).await?;
-        network.state = Some(now);
+        network.remove_replaced(replaced, &current, changes).await?;
+        network.state = Some(current);
         Ok(())
     }
 
@@ -199,32 +203,32 @@ impl NodeNet {
         let containers = state.local_containers(&table.id);
         let strays = state.stray_veths(&table.id, &links);
         let network = state.network_mut(&table.id)?;
-        let found = Found { containers: &containers, links: &links };
-        let reconciled = network.reconcile(&self.inner.host, table, found, changes).await?;
+        let observed = ObservedState { containers: &containers, links: &links };
+        let reconciled = network.reconcile(&self.inner.host, table, observed, changes).await?;
         for stray in strays {
             network.links.delete(&stray).await?;
-            changes.note(ObjectKind::Link, stray);
+            changes.record(ObjectKind::Link, stray);
         }
         Ok(reconciled)
     }
 
     /// Removes a network with everything in it, if it is there. Fails when a sandbox is attached.
     pub async fn remove(&self, network_id: &str) -> Result<()> {
-        check_id("network", network_id)?;
-        self.wait_deleting_of(network_id).await;
+        validate_id("network", network_id)?;
+        self.wait_for_network_deletions(network_id).await;
         let mut state = self.inner.state.lock().await;
-        if let Some(user) = state.user_of(network_id) {
+        if let Some(sandbox_id) = state.attached_sandbox(network_id) {
             let network = network_id.to_owned();
-            return Err(NetError::NetworkInUse { network, sandbox: user });
+            return Err(NetError::NetworkInUse { network, sandbox: sandbox_id });
         }
         let Some(network) = state.networks.remove(network_id) else { return Ok(()) };
         self.set_host_rules(&mut state, &mut Changes::default()).await?;
         let (vni, encrypted) = (network.record.vni, network.record.encrypted);
         network.remove(&self.inner.host, &self.inner.records.network_pin(network_id)).await?;
         if encrypted {
-            self.inner.tunnel.forget(vni).await?;
+            self.inner.tunnel.remove_network(vni).await?;
         }
-        self.inner.records.forget_network(network_id).await
+        self.inner.records.delete_network(network_id).await
     }
 
     /// Ids of the networks present on this node.
@@ -261,16 +265,16 @@ impl NodeNet {
 
     /// MTU of the link that has the data-path address.
     pub async fn underlay_mtu(&self) -> Result<u32> {
-        let _one = self.inner.state.lock().await;
+        let _guard = self.inner.state.lock().await;
         self.inner.underlay.mtu(&self.inner.host.links).await
     }
 
     /// Waits until all sandboxes that are being deleted are gone. If the process ends before, the next one deletes them.
     pub async fn wait_deleted(&self) {
-        let waiting: Vec<_> = self.inner.state.lock().await.deleting.values().cloned().collect();
-        for mut end in waiting {
+        let pending: Vec<_> = self.inner.state.lock().await.deleting.values().cloned().collect();
+        for mut done in pending {
             // The channel has no values: it fails when it is closed.
-            while end.changed().await.is_ok() {}
+            while done.changed().await.is_ok() {}
         }
     }
 
@@ -290,45 +294,45 @@ impl NodeNet {
         let mtu = self.inner.underlay.container_mtu(&self.inner.host.links, table, is_new).await?;
         if let Some(network) = state.networks.get_mut(&table.id) {
             if network.ns().pin(&self.inner.records.network_pin(&table.id))? {
-                changes.note(ObjectKind::Namespace, &table.id);
+                changes.record(ObjectKind::Namespace, &table.id);
             }
             let record = NetworkRecord::new(table, mtu, network.record.slot);
-            let is_same = record == network.record;
-            if !is_same {
+            let is_unchanged = record == network.record;
+            if !is_unchanged {
                 self.inner.records.update_network(&record).await?;
                 network.record = record;
             }
-            return Ok(is_same);
+            return Ok(is_unchanged);
         }
-        let taken = state.networks.values().map(|n| n.record.slot).collect();
-        let record = NetworkRecord::new(table, mtu, uplink::free(&taken)?);
+        let used = state.networks.values().map(|n| n.record.slot).collect();
+        let record = NetworkRecord::new(table, mtu, uplink::allocate_slot(&used)?);
         self.inner.records.save_network(&record).await?;
         let pin = self.inner.records.network_pin(&table.id);
         let network = Network::open(record, &pin).await?;
         state.networks.insert(table.id.clone(), network);
-        changes.note(ObjectKind::Namespace, &table.id);
+        changes.record(ObjectKind::Namespace, &table.id);
         Ok(false)
     }
 
     /// Sets the host's rules, unless they are right.
     async fn set_host_rules(&self, state: &mut State, changes: &mut Changes) -> Result<()> {
         let path = state.data_path(&self.inner.host);
-        let wanted = HostRules { path, ..state.host_rules() };
-        let found = state.nftables.state().await?;
-        if state.rules.as_ref() == Some(&wanted) && found == TableState::Unchanged {
+        let desired = HostRules { path, ..state.host_rules() };
+        let table_state = state.nftables.state().await?;
+        if state.rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged {
             return Ok(());
         }
         let old = state.rules.take().unwrap_or_default();
-        let what = || "set the rules of the host".to_owned();
-        state.nftables.commit(wanted.replace(), what).await?;
-        changes.note_rules(found);
+        let operation = || "set the rules of the host".to_owned();
+        state.nftables.commit(desired.replace(), operation).await?;
+        changes.record_rules(table_state);
         let udp = |rules: &HostRules| -> BTreeSet<(u16, (Ipv4Addr, u16))> {
             let ports = rules.ports.iter().filter(|(key, _)| key.1 == Protocol::Udp);
             ports.map(|(key, to)| (key.2, *to)).collect()
         };
-        let (before, after) = (udp(&old), udp(&wanted));
+        let (before, after) = (udp(&old), udp(&desired));
         let changed: Vec<_> = before.symmetric_difference(&after).copied().collect();
-        state.rules = Some(wanted);
+        state.rules = Some(desired);
         if !changed.is_empty() {
             // As long as a client keeps sending, its packets go where the first one went.
             let is_stale = move |flow: &Flow| changed.iter().any(|port| is_stale(flow, port));
@@ -341,9 +345,9 @@ impl NodeNet {
 /// Whether the flow began before a UDP port was published, or leads where the port led before.
 fn is_stale(flow: &Flow, (published, (address, inner)): &(u16, (Ipv4Addr, u16))) -> bool {
     let is_udp = flow.original.protocol == Protocol::Udp.number();
-    let is_older = flow.reply.source == flow.original.destination;
-    let led_there = flow.reply.source == *address && flow.reply.source_port == *inner;
-    is_udp && flow.original.destination_port == *published && (is_older || led_there)
+    let is_untranslated = flow.reply.source == flow.original.destination;
+    let has_old_target = flow.reply.source == *address && flow.reply.source_port == *inner;
+    is_udp && flow.original.destination_port == *published && (is_untranslated || has_old_target)
 }
 
 impl Network {
@@ -368,8 +372,8 @@ impl State {
     }
 
     /// A sandbox attached to the network.
-    fn user_of(&self, network: &str) -> Option<String> {
-        let attached = |sandbox: &&SandboxState| sandbox.record.is_on(network);
+    fn attached_sandbox(&self, network: &str) -> Option<String> {
+        let attached = |sandbox: &&SandboxState| sandbox.record.is_attached_to(network);
         self.sandboxes.values().find(attached).map(|sandbox| sandbox.record.id.clone())
     }
 
@@ -392,9 +396,9 @@ impl State {
     /// Container links in the network's namespace that belong to no sandbox, not even to one that is being deleted.
     fn stray_veths(&self, network: &str, links: &[Link]) -> Vec<String> {
         let ids = self.sandboxes.keys().chain(self.deleting.keys());
-        let known: BTreeSet<String> = ids.map(|id| naming::veth(network, id)).collect();
+        let expected: BTreeSet<String> = ids.map(|id| naming::veth(network, id)).collect();
         let names = links.iter().map(|link| &link.name);
-        let is_stray = |n: &&String| n.starts_with(naming::VETH_PREFIX) && !known.contains(*n);
+        let is_stray = |n: &&String| n.starts_with(naming::VETH_PREFIX) && !expected.contains(*n);
         names.filter(is_stray).cloned().collect()
     }
 
@@ -403,7 +407,8 @@ impl State {
         let network = self.network(id)?;
         let Some(table) = &network.table else { return Ok(()) };
         let ports = self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).collect();
-        let node = NodePart { ingress: &self.ingress, ports, internal: self.internal_containers() };
+        let node =
+            NodeRuleInputs { ingress: &self.ingress, ports, internal: self.internal_containers() };
         let rules = ruleset(&network.record, table, node);
         self.network_mut(id)?.set_rules(rules, changes).await
     }

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swarm_tunnel::keyring::Keyring;
+use swarm_wireguard::keyring::Keyring;
 use tokio::fs;
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 use crate::error::{Context, NetError, Result};
-use crate::netlink::message::blocking;
+use crate::netlink::message::run_blocking;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, MacvlanNetwork, NetworkTable};
 use crate::uplink::Slot;
 
@@ -81,7 +81,7 @@ impl SandboxRecord {
         self.links.iter().flatten()
     }
 
-    pub fn is_on(&self, network: &str) -> bool {
+    pub fn is_attached_to(&self, network: &str) -> bool {
         self.attachments().any(|a| a.network_id == network)
     }
 
@@ -124,7 +124,7 @@ pub(crate) struct BoundPort {
 pub(crate) struct Records {
     dir: PathBuf,
     /// Files that could not be written yet, with their contents.
-    unwritten: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
+    pending: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
 }
 
 impl fmt::Debug for Records {
@@ -167,7 +167,7 @@ impl Records {
             let dir = dir.join(part);
             fs::create_dir_all(&dir).await.context(|| format!("create {}", dir.display()))?;
         }
-        Ok(Self { dir, unwritten: Arc::default() })
+        Ok(Self { dir, pending: Arc::default() })
     }
 
     pub fn network_pin(&self, id: &str) -> PathBuf {
@@ -178,19 +178,19 @@ impl Records {
         self.dir.join(SANDBOX).join(id)
     }
 
-    /// The directory of `swarmd-tunnel` and its socket.
+    /// The directory of `swarmd-wireguard` and its socket.
     pub fn tunnel_dir(&self) -> PathBuf {
         self.dir.join(TUNNEL)
     }
 
     /// Ids of networks whose namespaces are pinned, with or without a record.
     pub async fn network_pins(&self) -> Result<Vec<String>> {
-        names(&self.dir.join(NETWORK)).await
+        list_file_names(&self.dir.join(NETWORK)).await
     }
 
     /// Ids of sandboxes whose namespaces are pinned, with or without a record.
     pub async fn sandbox_pins(&self) -> Result<Vec<String>> {
-        names(&self.dir.join(SANDBOX)).await
+        list_file_names(&self.dir.join(SANDBOX)).await
     }
 
     pub async fn networks(&self) -> Result<Vec<NetworkRecord>> {
@@ -214,8 +214,8 @@ impl Records {
         self.update(self.file(NODES, "addresses"), nodes).await
     }
 
-    pub async fn forget_nodes(&self) -> Result<()> {
-        self.forget_updated(self.file(NODES, "addresses")).await
+    pub async fn delete_nodes(&self) -> Result<()> {
+        self.discard_and_remove(self.file(NODES, "addresses")).await
     }
 
     /// This node's keys for encrypted networks.
@@ -244,27 +244,27 @@ impl Records {
         self.update(self.file(INGRESS, "ports"), &ports).await
     }
 
-    pub async fn forget_network(&self, id: &str) -> Result<()> {
-        self.forget_updated(self.file(NETWORK, id)).await
+    pub async fn delete_network(&self, id: &str) -> Result<()> {
+        self.discard_and_remove(self.file(NETWORK, id)).await
     }
 
-    pub async fn forget_keyring(&self) -> Result<()> {
-        self.forget_updated(self.file(TUNNEL, "keys")).await
+    pub async fn delete_keyring(&self) -> Result<()> {
+        self.discard_and_remove(self.file(TUNNEL, "keys")).await
     }
 
-    async fn forget_updated(&self, file: PathBuf) -> Result<()> {
-        self.unwritten.lock().await.remove(&file);
-        forget(&file).await
+    async fn discard_and_remove(&self, file: PathBuf) -> Result<()> {
+        self.pending.lock().await.remove(&file);
+        remove_if_exists(&file).await
     }
 
     /// Writes the records that could not be written before, until one fails again.
     pub async fn write_pending(&self) {
-        let mut unwritten = self.unwritten.lock().await;
-        while let Some((path, bytes)) = unwritten.first_key_value() {
+        let mut pending = self.pending.lock().await;
+        while let Some((path, bytes)) = pending.first_key_value() {
             if write(path, bytes.clone()).await.is_err() {
                 return;
             }
-            unwritten.pop_first();
+            pending.pop_first();
         }
     }
 
@@ -272,18 +272,18 @@ impl Records {
     /// [`Records::write_pending`] writes the record later. What does not exist yet must be saved first instead: after a crash
     /// nobody would know of it otherwise.
     async fn update(&self, path: PathBuf, value: &impl Serialize) -> Result<()> {
-        let bytes = bytes(&path, value)?;
-        let mut unwritten = self.unwritten.lock().await;
-        unwritten.remove(&path);
+        let bytes = encode(&path, value)?;
+        let mut pending = self.pending.lock().await;
+        pending.remove(&path);
         if let Err(error) = write(&path, bytes.clone()).await {
             tracing::warn!(%error, "could not write a record of the network, it is written later");
-            unwritten.insert(path, bytes);
+            pending.insert(path, bytes);
         }
         Ok(())
     }
 
-    pub async fn forget_sandbox(&self, id: &str) -> Result<()> {
-        forget(&self.file(SANDBOX, id)).await
+    pub async fn delete_sandbox(&self, id: &str) -> Result<()> {
+        remove_if_exists(&self.file(SANDBOX, id)).await
     }
 
     fn file(&self, kind: &str, id: &str) -> PathBuf {
@@ -292,13 +292,13 @@ impl Records {
 
     async fn load_all<T: DeserializeOwned>(&self, kind: &str) -> Result<Vec<T>> {
         let (dir, prefix) = (self.dir.join("state"), format!("{kind}-"));
-        let mut all = Vec::new();
-        for name in names(&dir).await? {
+        let mut records = Vec::new();
+        for name in list_file_names(&dir).await? {
             if name.starts_with(&prefix) && name.ends_with(".json") {
-                all.extend(load(&dir.join(name)).await?);
+                records.extend(load(&dir.join(name)).await?);
             }
         }
-        Ok(all)
+        Ok(records)
     }
 }
 
@@ -314,10 +314,10 @@ async fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 }
 
 async fn save(path: &Path, value: &impl Serialize) -> Result<()> {
-    write(path, bytes(path, value)?).await
+    write(path, encode(path, value)?).await
 }
 
-fn bytes(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>> {
+fn encode(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>> {
     let bytes = serde_json::to_vec(value).map_err(io::Error::from);
     bytes.map(Zeroizing::new).context(|| format!("write {}", path.display()))
 }
@@ -325,11 +325,12 @@ fn bytes(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>> {
 /// Only root may read the file: some records hold keys.
 async fn write(path: &Path, bytes: Zeroizing<Vec<u8>>) -> Result<()> {
     let file = path.to_owned();
-    let written = blocking(move || swarm_room::save_for_now(&file, 0o600, &bytes)).await?;
-    written.context(|| format!("write {}", path.display()))
+    let result =
+        run_blocking(move || swarm_disk::write_atomic_nosync(&file, 0o600, &bytes)).await?;
+    result.context(|| format!("write {}", path.display()))
 }
 
-async fn forget(path: &Path) -> Result<()> {
+async fn remove_if_exists(path: &Path) -> Result<()> {
     match fs::remove_file(path).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(NetError::kernel(format!("remove {}", path.display()), error))
@@ -338,11 +339,11 @@ async fn forget(path: &Path) -> Result<()> {
     }
 }
 
-async fn names(dir: &Path) -> Result<Vec<String>> {
-    let what = || format!("list {}", dir.display());
-    let mut entries = fs::read_dir(dir).await.context(what)?;
+async fn list_file_names(dir: &Path) -> Result<Vec<String>> {
+    let operation = || format!("list {}", dir.display());
+    let mut entries = fs::read_dir(dir).await.context(operation)?;
     let mut names = Vec::new();
-    while let Some(entry) = entries.next_entry().await.context(what)? {
+    while let Some(entry) = entries.next_entry().await.context(operation)? {
         names.extend(entry.file_name().into_string());
     }
     Ok(names)

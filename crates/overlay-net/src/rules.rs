@@ -13,8 +13,8 @@ use std::net::Ipv4Addr;
 use crate::netfilter::batch::{DataType, INET_PROTO, INET_SERVICE, IPV4_ADDR};
 use crate::table::Protocol;
 
-const PROTOCOL_PORT: DataType = INET_PROTO.then(INET_SERVICE);
-const ADDRESS_PORT: DataType = IPV4_ADDR.then(INET_SERVICE);
+const PROTOCOL_PORT: DataType = INET_PROTO.concat(INET_SERVICE);
+const ADDRESS_PORT: DataType = IPV4_ADDR.concat(INET_SERVICE);
 
 /// The key of a map by [`PROTOCOL_PORT`]: each value is padded to a multiple of four bytes.
 fn protocol_port(protocol: Protocol, port: u16) -> [u8; 8] {

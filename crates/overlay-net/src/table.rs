@@ -12,20 +12,20 @@ use serde::{Deserialize, Serialize};
 use crate::error::{NetError, Result};
 
 /// Largest VXLAN network identifier.
-const VNI_MAX: u32 = (1 << 24) - 1;
+const MAX_VNI: u32 = (1 << 24) - 1;
 
 /// Most addresses that the ingress network may have: connection tracking zones have 16 bits, and each node has one by its
 /// address.
-const INGRESS_MAX: u64 = 1 << 16;
+const MAX_INGRESS_ADDRESSES: u64 = 1 << 16;
 
 /// Smallest and largest MTU of a network.
-const MTU: RangeInclusive<u32> = 576..=65_485;
+const MTU_RANGE: RangeInclusive<u32> = 576..=65_485;
 
 /// The longest prefix of an IPv6 subnet: IPv4 addresses fit into what is left.
-const IPV6_PREFIX_MAX: u8 = 96;
+const MAX_IPV6_PREFIX_LEN: u8 = 96;
 
 /// Longest id that may name a file under the run directory.
-const ID_MAX: usize = 128;
+const MAX_ID_LEN: usize = 128;
 
 /// Ids of networks and sandboxes that begin so belong to the node itself, whatever cluster it is in.
 pub const NODE_PREFIX: &str = "node-";
@@ -138,7 +138,7 @@ pub enum Policy {
 
 /// What applying a table has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// Kernel objects that were created, replaced or deleted.
     pub changes: usize,
     /// Largest packet of a container in bytes.
@@ -273,7 +273,7 @@ impl fmt::Display for Protocol {
 
 impl Ipv6Subnet {
     /// The IPv6 address of whoever has this IPv4 address in the network: the latter is its last 32 bits.
-    pub fn address_of(&self, address: Ipv4Addr) -> Ipv6Addr {
+    pub fn derive_address(&self, address: Ipv4Addr) -> Ipv6Addr {
         Ipv6Addr::from_bits(self.subnet.network().to_bits() | u128::from(address.to_bits()))
     }
 }
@@ -285,117 +285,119 @@ impl NetworkTable {
     }
 
     /// Refuses tables that cannot be right, naming the value.
-    pub(crate) fn check(&self) -> Result<()> {
-        check_id("network", &self.id)?;
-        if self.vni > VNI_MAX {
-            return Err(self.bad(format!("VNI {} is not in 0 to {VNI_MAX}", self.vni)));
+    pub(crate) fn validate(&self) -> Result<()> {
+        validate_id("network", &self.id)?;
+        if self.vni > MAX_VNI {
+            return Err(self.invalid(format!("VNI {} is not in 0 to {MAX_VNI}", self.vni)));
         }
         if self.vni == 0 && !self.peers.is_empty() {
-            return Err(self.bad("it has peers but no VNI".to_owned()));
+            return Err(self.invalid("it has peers but no VNI".to_owned()));
         }
         if self.vni == 0 && self.encrypted {
-            return Err(self.bad("it is encrypted, and on this node only".to_owned()));
+            return Err(self.invalid("it is encrypted, and on this node only".to_owned()));
         }
         let size: u64 = self.subnets().map(|subnet| 1_u64 << (32 - subnet.prefix_len())).sum();
-        if self.ingress && size > INGRESS_MAX {
-            let why = format!("it has {size} addresses, and {INGRESS_MAX} are the most");
-            return Err(self.bad(why));
+        if self.ingress && size > MAX_INGRESS_ADDRESSES {
+            let reason =
+                format!("it has {size} addresses, and {MAX_INGRESS_ADDRESSES} are the most");
+            return Err(self.invalid(reason));
         }
         if let Some(mtu) = self.mtu
-            && !MTU.contains(&mtu)
+            && !MTU_RANGE.contains(&mtu)
         {
-            let (least, most) = MTU.into_inner();
-            return Err(self.bad(format!("MTU {mtu} is not in {least} to {most}")));
+            let (min, max) = MTU_RANGE.into_inner();
+            return Err(self.invalid(format!("MTU {mtu} is not in {min} to {max}")));
         }
         if let Some(ipv6) = self.ipv6
-            && (ipv6.subnet.prefix_len() > IPV6_PREFIX_MAX || !ipv6.subnet.contains(&ipv6.gateway))
+            && (ipv6.subnet.prefix_len() > MAX_IPV6_PREFIX_LEN
+                || !ipv6.subnet.contains(&ipv6.gateway))
         {
             let (subnet, gateway) = (ipv6.subnet, ipv6.gateway);
-            let why = format!("IPv6 gateway {gateway} is not in {subnet}, or that is not a /96");
-            return Err(self.bad(why));
+            let reason = format!("IPv6 gateway {gateway} is not in {subnet}, or that is not a /96");
+            return Err(self.invalid(reason));
         }
-        for (what, address) in [("gateway", self.gateway), ("node address", self.node_address)] {
-            self.inside(what, address)?;
+        for (label, address) in [("gateway", self.gateway), ("node address", self.node_address)] {
+            self.ensure_in_subnet(label, address)?;
         }
         let mut nodes = BTreeSet::new();
         for peer in &self.peers {
-            self.inside("node address", peer.node_address)?;
+            self.ensure_in_subnet("node address", peer.node_address)?;
             ipv4("data path", peer.underlay)?;
             nodes.insert(peer.node_address);
         }
         for endpoint in &self.endpoints {
-            self.inside("endpoint", endpoint.address)?;
+            self.ensure_in_subnet("endpoint", endpoint.address)?;
             if !nodes.contains(&endpoint.node_address) {
                 let (address, node) = (endpoint.address, endpoint.node_address);
-                return Err(self.bad(format!("endpoint {address} is on {node}, not a peer")));
+                return Err(self.invalid(format!("endpoint {address} is on {node}, not a peer")));
             }
         }
         for vip in &self.vips {
-            self.inside("virtual address", vip.address)?;
+            self.ensure_in_subnet("virtual address", vip.address)?;
             if let Some(idle) = vip.balance.idle
                 && !(1..=IDLE_MAX).contains(&idle)
             {
-                let why = format!("idle timeout {idle} s is not in 1 to {IDLE_MAX}");
-                return Err(self.bad(why));
+                let reason = format!("idle timeout {idle} s is not in 1 to {IDLE_MAX}");
+                return Err(self.invalid(reason));
             }
         }
         Ok(())
     }
 
-    fn inside(&self, what: &str, address: Ipv4Addr) -> Result<()> {
+    fn ensure_in_subnet(&self, label: &str, address: Ipv4Addr) -> Result<()> {
         if self.subnets().any(|subnet| subnet.contains(&address)) {
             return Ok(());
         }
         let subnets: Vec<String> = self.subnets().map(|subnet| subnet.to_string()).collect();
-        Err(self.bad(format!("{what} {address} is not in subnet {}", subnets.join(", "))))
+        Err(self.invalid(format!("{label} {address} is not in subnet {}", subnets.join(", "))))
     }
 
-    fn bad(&self, why: String) -> NetError {
-        NetError::Invalid(format!("network {} ({}): {why}", self.name, self.id))
+    fn invalid(&self, reason: String) -> NetError {
+        NetError::Invalid(format!("network {} ({}): {reason}", self.name, self.id))
     }
 }
 
 /// Refuses ids that cannot be a file name.
-pub(crate) fn check_id(kind: &str, id: &str) -> Result<()> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let fits = !id.is_empty() && id.len() <= ID_MAX && !id.starts_with('.');
-    if fits && id.chars().all(is_plain) {
+pub(crate) fn validate_id(kind: &str, id: &str) -> Result<()> {
+    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let is_well_formed = !id.is_empty() && id.len() <= MAX_ID_LEN && !id.starts_with('.');
+    if is_well_formed && id.chars().all(is_valid_char) {
         return Ok(());
     }
     Err(NetError::Invalid(format!(
-        "{kind} id {id:?} is not 1 to {ID_MAX} letters, digits, '-', '_' or '.'"
+        "{kind} id {id:?} is not 1 to {MAX_ID_LEN} letters, digits, '-', '_' or '.'"
     )))
 }
 
 /// The address if it is an IPv4 one. The error says what it was for.
-pub(crate) fn ipv4(what: &str, address: IpAddr) -> Result<Ipv4Addr> {
+pub(crate) fn ipv4(label: &str, address: IpAddr) -> Result<Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Ok(address),
-        IpAddr::V6(address) => Err(NetError::Unsupported(format!("{what} over IPv6 ({address})"))),
+        IpAddr::V6(address) => Err(NetError::Unsupported(format!("{label} over IPv6 ({address})"))),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::check_id;
+    use super::validate_id;
     use crate::testbed::table;
 
     #[test]
-    fn an_id_that_would_leave_the_directory_is_refused() {
+    fn rejects_ids_unsafe_as_file_names() {
         for id in ["", "..", "a/b", ".x", "a\0"] {
-            assert!(check_id("network", id).is_err(), "{id:?}");
+            assert!(validate_id("network", id).is_err(), "{id:?}");
         }
-        check_id("network", "n7Xk_2-a.b").unwrap();
+        validate_id("network", "n7Xk_2-a.b").unwrap();
     }
 
     #[test]
-    fn a_table_whose_endpoint_is_on_no_peer_is_refused_with_both_named() {
-        let mut bad = table();
-        bad.peers.clear();
-        let message = bad.check().unwrap_err().to_string();
+    fn rejects_unknown_peer_and_gateway_outside_subnet() {
+        let mut no_peers = table();
+        no_peers.peers.clear();
+        let message = no_peers.validate().unwrap_err().to_string();
         assert!(message.contains("10.0.1.9") && message.contains("10.0.1.3"), "{message}");
-        let mut far = table();
-        far.gateway = "10.9.0.1".parse().unwrap();
-        assert!(far.check().unwrap_err().to_string().contains("10.0.1.0/24"));
+        let mut wrong_gateway = table();
+        wrong_gateway.gateway = "10.9.0.1".parse().unwrap();
+        assert!(wrong_gateway.validate().unwrap_err().to_string().contains("10.0.1.0/24"));
     }
 }

@@ -28,15 +28,15 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        unpin_below(self.dir.path().to_owned());
+        unpin_recursive(self.dir.path().to_owned());
     }
 }
 
-fn unpin_below(dir: PathBuf) {
+fn unpin_recursive(dir: PathBuf) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            unpin_below(path);
+            unpin_recursive(path);
         } else if netns::is_pinned(&path) {
             // A pin that cannot be removed must not hide the failure that ended the test.
             let _ = netns::delete(&path);

@@ -1,4 +1,4 @@
-//! Encrypted networks: makes sure that `swarmd-tunnel` runs, and that it knows the other nodes and this node's networks. That
+//! Encrypted networks: makes sure that `swarmd-wireguard` runs, and that it knows the other nodes and this node's networks. That
 //! process may outlive this one and the other way round, so whenever a network is applied, what it has is compared with what it
 //! should have.
 
@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use swarm_tunnel::key::LENGTH;
-pub use swarm_tunnel::keyring::NodeKey as TunnelKey;
-use swarm_tunnel::keyring::{Epochs, Keyring, OwnKey, Secret};
-use swarm_tunnel::protocol::Status;
+use swarm_wireguard::key::LENGTH;
+pub use swarm_wireguard::keyring::NodeKey as TunnelKey;
+use swarm_wireguard::keyring::{Epochs, Keyring, OwnKey, Secret};
+use swarm_wireguard::protocol::Status;
 use tokio::sync::Notify;
 
-pub(crate) use self::connection::Program;
+pub(crate) use self::connection::Launcher;
 use self::process::Process;
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
@@ -52,10 +52,10 @@ pub fn mesh_port(vxlan_port: u16) -> u16 {
 /// The encrypted networks of this node.
 #[derive(Debug)]
 pub(crate) struct Tunnel {
-    ring: tokio::sync::Mutex<Keyring>,
+    keyring: tokio::sync::Mutex<Keyring>,
     // Only locked on threads that may block.
     process: Arc<Mutex<Process>>,
-    ended: Arc<Notify>,
+    exited: Arc<Notify>,
 }
 
 /// The address and port at which this node receives packets of networks that are not encrypted.
@@ -67,10 +67,10 @@ pub(crate) struct LocalEndpoint {
 
 impl Tunnel {
     /// `ring` has the keys of an earlier daemon, and `adopted` the VNIs of its encrypted networks.
-    pub fn new(program: Program, ring: Keyring, adopted: Vec<u32>) -> Self {
-        let ended = program.ended.clone();
-        let process = Arc::new(Mutex::new(Process::new(program, adopted)));
-        Self { ring: tokio::sync::Mutex::new(ring), process, ended }
+    pub fn new(launcher: Launcher, keyring: Keyring, restored: Vec<u32>) -> Self {
+        let exited = launcher.exited.clone();
+        let process = Arc::new(Mutex::new(Process::new(launcher, restored)));
+        Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
     }
 
     /// Makes this node a new key if there is a new secret, and tells the process of the other nodes. Returns the keys that the
@@ -81,39 +81,39 @@ impl Tunnel {
         mesh: &Mesh,
         records: &Records,
     ) -> Result<Vec<TunnelKey>> {
-        let mut ring = self.ring.lock().await;
+        let mut keyring = self.keyring.lock().await;
         if let Some(epoch) = mesh.secrets.iter().map(|secret| secret.epoch).max() {
             let newest = mesh.peers.iter().filter_map(|p| p.keys.iter().map(|key| key.epoch).max());
             let epochs = Epochs { newest: epoch, slowest_node: newest.min().unwrap_or(epoch) };
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            if ring.rotate(epochs, now, rand::random::<[u8; LENGTH]>) {
-                records.update_keyring(&ring).await?;
+            if keyring.rotate(epochs, now, rand::random::<[u8; LENGTH]>) {
+                records.update_keyring(&keyring).await?;
             }
-            let wanted = plan::mesh(local, mesh, &ring, now);
-            self.with_process(move |process| process.set_mesh(wanted)).await?;
+            let desired = plan::mesh(local, mesh, &keyring, now);
+            self.with_process(move |process| process.set_mesh(desired)).await?;
         }
-        Ok(ring.keys.iter().map(OwnKey::node_key).collect())
+        Ok(keyring.keys.iter().map(OwnKey::node_key).collect())
     }
 
     /// Forgets this node's keys. The next secret makes new ones.
-    pub async fn forget_keys(&self, records: &Records) -> Result<()> {
-        let mut ring = self.ring.lock().await;
-        *ring = Keyring::default();
-        records.forget_keyring().await
+    pub async fn delete_keys(&self, records: &Records) -> Result<()> {
+        let mut keyring = self.keyring.lock().await;
+        *keyring = Keyring::default();
+        records.delete_keyring().await
     }
 
     /// Tells the process of a network and of its device, which is given by its index and its namespace.
     pub async fn set_network(&self, table: &NetworkTable, device: (u32, NetNs)) -> Result<()> {
-        if self.ring.lock().await.keys.is_empty() {
-            return Err(NetError::NoSecretYet(table.name.clone()));
+        if self.keyring.lock().await.keys.is_empty() {
+            return Err(NetError::SecretUnavailable(table.name.clone()));
         }
-        let wanted = plan::network(table);
-        self.with_process(move |process| process.set_network(wanted, device)).await
+        let desired = plan::network(table);
+        self.with_process(move |process| process.set_network(desired, device)).await
     }
 
     /// Removes a network of this node. The process ends with the last one.
-    pub async fn forget(&self, vni: u32) -> Result<()> {
-        self.with_process(move |process| process.forget(vni)).await
+    pub async fn remove_network(&self, vni: u32) -> Result<()> {
+        self.with_process(move |process| process.remove_network(vni)).await
     }
 
     /// The status of the process; none if there are no encrypted networks.
@@ -122,8 +122,8 @@ impl Tunnel {
     }
 
     /// Waits until the process has ended, for whatever reason.
-    pub async fn ended(&self) {
-        self.ended.notified().await;
+    pub async fn wait_exit(&self) {
+        self.exited.notified().await;
     }
 
     async fn with_process<T: Send + 'static>(
@@ -131,7 +131,7 @@ impl Tunnel {
         work: impl FnOnce(&mut Process) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let process = self.process.clone();
-        let done = tokio::task::spawn_blocking(move || work(&mut process.lock())).await;
-        done.map_err(std::io::Error::other).context(|| "talk to swarmd-tunnel".to_owned())?
+        let result = tokio::task::spawn_blocking(move || work(&mut process.lock())).await;
+        result.map_err(std::io::Error::other).context(|| "talk to swarmd-wireguard".to_owned())?
     }
 }

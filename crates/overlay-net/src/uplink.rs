@@ -13,16 +13,16 @@ pub(crate) const RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 12
 /// The host's own loopback addresses.
 pub(crate) const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
 /// Most uplinks of a node; each has two addresses.
-const SLOTS: u16 = 4096;
+const MAX_SLOTS: u16 = 4096;
 
 /// The number of an uplink on its node.
 pub(crate) type Slot = u16;
 
 /// The lowest free slot.
-pub(crate) fn free(taken: &BTreeSet<Slot>) -> Result<Slot> {
-    (0..SLOTS)
-        .find(|slot| !taken.contains(slot))
-        .ok_or_else(|| NetError::Invalid(format!("all {SLOTS} networks of this node are taken")))
+pub(crate) fn allocate_slot(used: &BTreeSet<Slot>) -> Result<Slot> {
+    (0..MAX_SLOTS).find(|slot| !used.contains(slot)).ok_or_else(|| {
+        NetError::Invalid(format!("all {MAX_SLOTS} networks of this node are taken"))
+    })
 }
 
 /// The address of the host's end.
@@ -40,9 +40,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_is_in_the_range_and_the_lowest_free_one_is_taken() {
-        assert!(RANGE.contains(&network_end(SLOTS - 1)));
-        assert_eq!(free(&BTreeSet::from([0, 1, 3])).unwrap(), 2);
-        assert!(free(&(0..SLOTS).collect()).is_err());
+    fn allocates_lowest_free_slot_within_range() {
+        assert!(RANGE.contains(&network_end(MAX_SLOTS - 1)));
+        assert_eq!(allocate_slot(&BTreeSet::from([0, 1, 3])).unwrap(), 2);
+        assert!(allocate_slot(&(0..MAX_SLOTS).collect()).is_err());
     }
 }

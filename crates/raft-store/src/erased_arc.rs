@@ -13,18 +13,18 @@ use std::sync::Arc;
 pub(crate) struct ErasedArc<T> {
     value: Arc<dyn Any + Send + Sync>,
     // A function is `Send` whatever it returns.
-    holds: PhantomData<fn() -> T>,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl<T: Send + Sync + 'static> ErasedArc<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self { value: Arc::new(value), holds: PhantomData }
+        Self { value: Arc::new(value), marker: PhantomData }
     }
 }
 
 impl<T> Clone for ErasedArc<T> {
     fn clone(&self) -> Self {
-        Self { value: Arc::clone(&self.value), holds: PhantomData }
+        Self { value: Arc::clone(&self.value), marker: PhantomData }
     }
 }
 

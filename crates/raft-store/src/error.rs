@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_room::NoRoom;
+use swarm_disk::InsufficientSpace;
 
 use crate::member::Member;
 
@@ -26,16 +26,18 @@ pub enum StoreError {
         id: String,
     },
     /// The object was changed since it was read: read again and retry.
-    #[error("{kind} {id}: update out of sequence: based on version {have}, now at version {want}")]
+    #[error(
+        "{kind} {id}: update out of sequence: based on version {expected}, now at version {actual}"
+    )]
     OutOfSequence {
         /// Kind in words.
         kind: &'static str,
         /// Id of the object.
         id: String,
         /// Version that the update was based on.
-        have: u64,
+        expected: u64,
         /// Version that is stored.
-        want: u64,
+        actual: u64,
     },
     /// An object that cannot be stored.
     #[error("cannot store {kind}: {reason}")]
@@ -89,13 +91,13 @@ pub enum StoreError {
     },
     /// The disk of this manager is full.
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    InsufficientSpace(#[from] InsufficientSpace),
     /// Refused because of the membership as it stands; the message says what to do.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// What lies on the disk is damaged or belongs to other keys: another replica has it whole.
     #[error("the store is damaged: {0}")]
-    Damaged(String),
+    Corrupted(String),
     /// The replica cannot go on: storage is damaged or its core has died. The node must stop.
     #[error("the store has failed: {0}")]
     Fatal(String),
@@ -103,7 +105,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether this replica can write nothing more in this term: it leads no longer, or has failed.
-    pub fn ends_leadership(&self) -> bool {
+    pub fn is_leadership_lost(&self) -> bool {
         matches!(self, Self::NotLeader { .. } | Self::Fatal(_))
     }
 }

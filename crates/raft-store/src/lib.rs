@@ -24,11 +24,11 @@ mod transport;
 pub use disk::backend::Backend;
 pub use disk::keys::{DATA_KEY_BYTES, DataKeys};
 pub use error::{ResolveError, StoreError};
-pub use member::{Leadership, Member, MemberState, ReplicaFigures};
+pub use member::{Leadership, Member, MemberState, ReplicaMetrics};
 pub use offline::archive::{
-    ArchiveCover, ArchiveError, archive_key_id, read_archive, write_archive,
+    ArchiveError, ArchiveMeta, archive_key_id, read_archive, write_archive,
 };
-pub use offline::recovery::{OfflineReplica, amend, found};
+pub use offline::recovery::{OfflineReplica, amend, create_group};
 pub use quorum::{Removal, quorum};
 pub use raft::snapshot::CHUNK_BYTES;
 pub use replica::{LogLimits, Replica, ReplicaConfig};

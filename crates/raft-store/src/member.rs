@@ -27,7 +27,7 @@ pub struct MemberState {
 
 /// How far a replica is, and what it takes on the disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReplicaFigures {
+pub struct ReplicaMetrics {
     /// Raft term.
     pub term: u64,
     /// Index of the last entry that its store holds.

@@ -19,89 +19,92 @@ pub struct Removal {
     /// Of them, those that answer.
     pub reachable: usize,
     /// Voters afterwards.
-    pub left: usize,
+    pub remaining: usize,
     /// Of them, those that answer.
-    pub left_reachable: usize,
+    pub remaining_reachable: usize,
 }
 
 impl Removal {
     /// Of the voters among `members` that `goes` is true of.
-    pub fn of(members: &[MemberState], goes: impl Fn(&MemberState) -> bool) -> Self {
-        let answers = |m: &&MemberState| m.reachable || m.is_leader;
+    pub fn new(members: &[MemberState], is_removed: impl Fn(&MemberState) -> bool) -> Self {
+        let is_reachable = |m: &&MemberState| m.reachable || m.is_leader;
         let voters = || members.iter().filter(|m| m.voter);
-        let stay = || voters().filter(|m| !goes(m));
+        let survivors = || voters().filter(|m| !is_removed(m));
         Self {
             managers: voters().count(),
-            reachable: voters().filter(answers).count(),
-            left: stay().count(),
-            left_reachable: stay().filter(answers).count(),
+            reachable: voters().filter(is_reachable).count(),
+            remaining: survivors().count(),
+            remaining_reachable: survivors().filter(is_reachable).count(),
         }
     }
 
     /// Whether those that are left can still decide.
     pub fn keeps_quorum(&self) -> bool {
-        self.left_reachable >= quorum(self.left)
+        self.remaining_reachable >= quorum(self.remaining)
     }
 }
 
 impl Display for Removal {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        let Self { managers, reachable, left, left_reachable } = *self;
+        let Self { managers, reachable, remaining, remaining_reachable } = *self;
         let noun = |count| if count == 1 { "manager" } else { "managers" };
         write!(
             f,
-            "{managers} {}, {reachable} reachable, quorum {}: after this {left} {}, ",
+            "{managers} {}, {reachable} reachable, quorum {}: after this {remaining} {}, ",
             noun(managers),
             quorum(managers),
-            noun(left),
+            noun(remaining),
         )?;
-        match left {
+        match remaining {
             0 => f.write_str("no quorum"),
-            _ => write!(f, "quorum {}, reachable {left_reachable}", quorum(left)),
+            _ => write!(f, "quorum {}, reachable {remaining_reachable}", quorum(remaining)),
         }
     }
 }
 
 /// Which of some voters answer.
-pub(crate) struct Votes<'a> {
-    answering: usize,
-    silent: Vec<&'a str>,
+pub(crate) struct QuorumStatus<'a> {
+    reachable: usize,
+    unreachable: Vec<&'a str>,
 }
 
-impl<'a> Votes<'a> {
-    pub(crate) fn of(voters: impl Iterator<Item = &'a MemberState>) -> Self {
-        let mut votes = Self { answering: 0, silent: Vec::new() };
+impl<'a> QuorumStatus<'a> {
+    pub(crate) fn new(voters: impl Iterator<Item = &'a MemberState>) -> Self {
+        let mut status = Self { reachable: 0, unreachable: Vec::new() };
         for voter in voters {
             if voter.reachable {
-                votes.answering += 1;
+                status.reachable += 1;
             } else {
-                votes.silent.push(&voter.member.node_id);
+                status.unreachable.push(&voter.member.node_id);
             }
         }
-        votes
+        status
     }
 
     /// How many of them must answer.
-    fn needed(&self) -> usize {
-        quorum(self.answering + self.silent.len())
+    fn required(&self) -> usize {
+        quorum(self.reachable + self.unreachable.len())
     }
 
-    pub(crate) fn suffice(&self) -> bool {
-        self.answering >= self.needed()
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.reachable >= self.required()
     }
 }
 
-impl Display for Votes<'_> {
+impl Display for QuorumStatus<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        let (answering, needed) = (self.answering, self.needed());
-        let all = answering + self.silent.len();
-        if self.suffice() {
-            return write!(f, "{answering} of {all} managers answer, but {needed} did not in time");
+        let (reachable, required) = (self.reachable, self.required());
+        let total = reachable + self.unreachable.len();
+        if self.has_quorum() {
+            return write!(
+                f,
+                "{reachable} of {total} managers answer, but {required} did not in time"
+            );
         }
-        let silent = self.silent.join(", ");
+        let unreachable = self.unreachable.join(", ");
         write!(
             f,
-            "{answering} of {all} managers answer and {needed} are needed; no answer from: {silent}"
+            "{reachable} of {total} managers answer and {required} are needed; no answer from: {unreachable}"
         )
     }
 }
@@ -122,11 +125,11 @@ mod tests {
     }
 
     fn without(group: &[MemberState], nodes: &[&str]) -> Removal {
-        Removal::of(group, |m| nodes.contains(&m.member.node_id.as_str()))
+        Removal::new(group, |m| nodes.contains(&m.member.node_id.as_str()))
     }
 
     #[test]
-    fn the_arithmetic_is_said_in_full() {
+    fn removal_displays_counts_before_and_after() {
         let removal = without(&group(&[true, true, false]), &["m1"]);
         assert!(!removal.keeps_quorum());
         assert_eq!(
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_keeps_the_quorum_when_most_of_the_rest_answer() {
+    fn removal_keeps_quorum_if_majority_remains_reachable() {
         // (who answers, who goes, whether that is allowed)
         let cases: [(&[bool], &[&str], bool); 7] = [
             (&[true, true, true], &["m1"], true),
@@ -153,27 +156,27 @@ mod tests {
             (&[true, true, true, false], &["m1", "m2"], false),
             (&[true, true, true, false, false], &["m1"], false),
         ];
-        for (answers, leavers, allowed) in cases {
-            let removal = without(&group(answers), leavers);
+        for (reachable, removed, allowed) in cases {
+            let removal = without(&group(reachable), removed);
             assert_eq!(removal.keeps_quorum(), allowed, "{removal}");
         }
     }
 
     #[test]
-    fn a_learner_counts_on_neither_side() {
+    fn learners_are_not_counted() {
         let mut members = group(&[true, true, true]);
         members[2].voter = false;
         let removal = without(&members, &["m2"]);
-        assert_eq!((removal.managers, removal.left, removal.keeps_quorum()), (2, 2, true));
+        assert_eq!((removal.managers, removal.remaining, removal.keeps_quorum()), (2, 2, true));
     }
 
     #[test]
-    fn a_quorum_that_answers_late_is_not_said_to_be_missing() {
-        let late = Votes { answering: 2, silent: vec!["m3"] };
+    fn distinguishes_slow_quorum_from_lost_quorum() {
+        let late = QuorumStatus { reachable: 2, unreachable: vec!["m3"] };
         assert_eq!(late.to_string(), "2 of 3 managers answer, but 2 did not in time");
-        let short = Votes { answering: 1, silent: vec!["m2", "m3"] };
+        let lost = QuorumStatus { reachable: 1, unreachable: vec!["m2", "m3"] };
         assert_eq!(
-            short.to_string(),
+            lost.to_string(),
             "1 of 3 managers answer and 2 are needed; no answer from: m2, m3"
         );
     }

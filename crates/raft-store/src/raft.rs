@@ -12,14 +12,14 @@ use crate::member::Member;
 
 pub(crate) mod admission;
 pub(crate) mod consensus;
-pub(crate) mod following;
+pub(crate) mod election_timer;
+pub(crate) mod follower;
 pub(crate) mod log;
 pub(crate) mod membership;
 pub(crate) mod network;
-pub(crate) mod pacemaker;
+pub(crate) mod runtime;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
-pub(crate) mod threads;
 pub(crate) mod wire;
 
 openraft::declare_raft_types!(

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use openraft::{Config, RaftState, SnapshotPolicy};
-use swarm_room::NoRoom;
+use swarm_disk::InsufficientSpace;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -19,17 +19,17 @@ use crate::disk::platform::Platform;
 use crate::disk::seal::Sealer;
 use crate::erased_arc::ErasedArc;
 use crate::error::StoreError;
-use crate::member::{Leadership, Member, MemberState, ReplicaFigures};
-use crate::offline::archive::ArchiveCover;
+use crate::member::{Leadership, Member, MemberState, ReplicaMetrics};
+use crate::offline::archive::ArchiveMeta;
 use crate::raft::admission::Admission;
 use crate::raft::consensus::Consensus;
+use crate::raft::election_timer::ElectionTimer;
+use crate::raft::election_timer::timeouts::Timeouts;
 use crate::raft::log::Log;
-use crate::raft::network::Peers;
-use crate::raft::pacemaker::Pacemaker;
-use crate::raft::pacemaker::times::Times;
+use crate::raft::network::PeerFactory;
+use crate::raft::runtime::RaftRuntime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::threads::Threads;
 use crate::raft::wire::Identity;
 use crate::raft::{NodeAddress, Raft, Types};
 use crate::store::Store;
@@ -42,7 +42,7 @@ use removed_members::RemovedMembers;
 mod compaction;
 #[cfg(feature = "simulation")]
 mod inspect;
-mod metrics;
+mod monitor;
 mod removed_members;
 mod rotate;
 mod rpc;
@@ -74,7 +74,7 @@ pub struct ReplicaConfig {
     /// larger: then as many as that. The log never keeps more than about three times as much.
     pub snapshot_bytes: u64,
     /// Entries kept in the log behind a snapshot, for followers that lag a little.
-    pub keep: u64,
+    pub retained_entries: u64,
     /// How long a write or a linearizable read waits for a majority.
     pub commit_timeout: Duration,
     /// The database of the log.
@@ -84,7 +84,7 @@ pub struct ReplicaConfig {
 
 impl ReplicaConfig {
     /// As short as a write needs that is to be accepted again within 2 s of the leader's death.
-    pub const ELECTION: (Duration, Duration) =
+    pub const ELECTION_TIMEOUT: (Duration, Duration) =
         (Duration::from_millis(1000), Duration::from_millis(1500));
 
     /// Heartbeat 150 ms, election 1–1.5 s, a snapshot every 10,000 entries or 64 MiB, 500 kept.
@@ -100,30 +100,30 @@ impl ReplicaConfig {
             addr: addr.into(),
             data_keys: data_keys.into(),
             heartbeat: Duration::from_millis(150),
-            election: Self::ELECTION,
+            election: Self::ELECTION_TIMEOUT,
             snapshot_every: 10_000,
             snapshot_bytes: 64 << 20,
-            keep: 500,
+            retained_entries: 500,
             commit_timeout: Duration::from_secs(10),
             backend: Backend::default(),
             platform: Platform::Host,
         }
     }
 
-    fn raft(&self) -> Result<Config, StoreError> {
+    fn raft_config(&self) -> Result<Config, StoreError> {
         let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-        let loyalty = Times::loyalty(self.election.0);
+        let sticky_period = Timeouts::sticky_period(self.election.0);
         let config = Config {
             cluster_name: "swarm".into(),
             // The pacemaker says when to send heartbeats and to call elections. To the library these are the longest waits
             // for the answers to a heartbeat and to a vote, and for how long a follower votes for nobody but its leader.
             enable_tick: false,
-            heartbeat_interval: millis(loyalty * 4 / 5),
-            election_timeout_min: millis(loyalty * 9 / 10),
-            election_timeout_max: millis(loyalty),
+            heartbeat_interval: millis(sticky_period * 4 / 5),
+            election_timeout_min: millis(sticky_period * 9 / 10),
+            election_timeout_max: millis(sticky_period),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             // Those beyond `keep` are purged as the limits say that are in force.
-            max_in_snapshot_log_to_keep: self.keep.max(LogLimits::MOST_KEPT),
+            max_in_snapshot_log_to_keep: self.retained_entries.max(LogLimits::MAX_RETAINED),
             // A follower this far behind gets a snapshot instead of entries.
             replication_lag_threshold: self.snapshot_every.saturating_mul(2),
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
@@ -132,7 +132,7 @@ impl ReplicaConfig {
             enable_leader_restore: Some(false),
             ..Config::default()
         };
-        config.validate().map_err(|e| StoreError::Refused(format!("raft settings: {e}")))
+        config.validate().map_err(|e| StoreError::Rejected(format!("raft settings: {e}")))
     }
 }
 
@@ -162,12 +162,12 @@ struct Inner {
     limits: watch::Sender<LogLimits>,
     fatal: watch::Sender<Option<String>>,
     // Membership changes, and the start, take turns.
-    changing: Mutex<()>,
+    membership_lock: Mutex<()>,
     // Held by one rotation of the data key at a time.
-    resealing: Mutex<()>,
+    rotation_lock: Mutex<()>,
     cancel: CancellationToken,
     tasks: TaskTracker,
-    threads: Threads,
+    runtime: RaftRuntime,
 }
 
 impl Replica {
@@ -180,15 +180,18 @@ impl Replica {
         let fatal = watch::Sender::new(None);
         let publisher = Publisher::new();
         let precomputed = PrecomputedCell::default();
-        let outlets = (Arc::clone(&publisher), precomputed.clone());
-        let opening = open_files(config.clone(), fatal.clone(), outlets);
-        let opened = opening.await.map_err(unopened)?;
+        let sinks = (Arc::clone(&publisher), precomputed.clone());
+        let opening = open_storage(config.clone(), fatal.clone(), sinks);
+        let opened = opening.await.map_err(open_error)?;
         // The sealer has them now, and forgets what is rotated away.
         config.data_keys.wipe();
-        let threads = Threads::start(&config.platform).map_err(gone)?;
+        let runtime = RaftRuntime::start(&config.platform).map_err(fatal_error)?;
         let consensus = Arc::default();
         let (dir, platform) = (config.dir.clone(), config.platform.clone());
-        let limits = LogLimits { snapshot_every: config.snapshot_every, keep: config.keep };
+        let limits = LogLimits {
+            snapshot_every: config.snapshot_every,
+            retained_entries: config.retained_entries,
+        };
         let replica = Replica(ErasedArc::new(Inner {
             limits: watch::Sender::new(limits),
             admission: Admission { dir, platform, log: opened.log.clone() },
@@ -204,11 +207,11 @@ impl Replica {
             group: watch::Sender::new(Vec::new()),
             removed: RemovedMembers::default(),
             fatal,
-            changing: Mutex::new(()),
-            resealing: Mutex::new(()),
+            membership_lock: Mutex::new(()),
+            rotation_lock: Mutex::new(()),
             cancel: CancellationToken::new(),
             tasks: TaskTracker::new(),
-            threads,
+            runtime,
         }));
         if let Some(identity) = opened.identity {
             let resumed = replica.resume(identity).await;
@@ -221,21 +224,21 @@ impl Replica {
     }
 
     async fn resume(&self, identity: Identity) -> Result<(), StoreError> {
-        let (ours, theirs) = (&self.0.config.node_id, &identity.node_id);
-        if ours != theirs {
+        let (local_id, stored_id) = (&self.0.config.node_id, &identity.node_id);
+        if local_id != stored_id {
             let dir = self.0.config.dir.display();
-            let text = format!("{dir} belongs to node {theirs}, but this is node {ours}");
-            return Err(StoreError::Fatal(text));
+            let message = format!("{dir} belongs to node {stored_id}, but this is node {local_id}");
+            return Err(StoreError::Fatal(message));
         }
         self.start(identity.raft_id).await?;
         let consensus = self.consensus()?;
         let voters = |state: &RaftState<Types>| -> Vec<u64> {
             state.membership_state.effective().voter_ids().collect()
         };
-        let voters = consensus.raft.with_raft_state(voters).await.map_err(gone)?;
+        let voters = consensus.raft.with_raft_state(voters).await.map_err(fatal_error)?;
         // Alone, there is nobody to wait for.
         if voters == [identity.raft_id] {
-            consensus.raft.trigger().elect(false).await.map_err(gone)?;
+            consensus.raft.trigger().elect(false).await.map_err(fatal_error)?;
         }
         Ok(())
     }
@@ -244,37 +247,39 @@ impl Replica {
         let inner = &self.0;
         let machine = inner.machine.lock().take();
         let Some(machine) = machine else {
-            return Err(StoreError::Refused("this manager already has a raft id".to_owned()));
+            return Err(StoreError::Rejected("this manager already has a raft id".to_owned()));
         };
         let (transport, platform) = (Arc::clone(&inner.transport), inner.config.platform.clone());
-        let times = Times { heartbeat: inner.config.heartbeat, election: inner.config.election };
-        let pacemaker = Pacemaker::new(times, platform.clone());
-        let peers = Peers { transport, platform, pacemaker: pacemaker.clone() };
-        let config = Arc::new(inner.config.raft()?);
-        let core = Raft::new(raft_id, config, peers, inner.log.clone(), machine);
+        let timeouts =
+            Timeouts { heartbeat: inner.config.heartbeat, election: inner.config.election };
+        let timer = ElectionTimer::new(timeouts, platform.clone());
+        let network = PeerFactory { transport, platform, timer: timer.clone() };
+        let config = Arc::new(inner.config.raft_config()?);
+        let core = Raft::new(raft_id, config, network, inner.log.clone(), machine);
         // Whatever it spawns runs where it was made.
-        let raft = inner.threads.handle().spawn(core).await.map_err(gone)?.map_err(gone)?;
-        let resumed = raft.is_initialized().await.map_err(gone)?;
+        let raft =
+            inner.runtime.handle().spawn(core).await.map_err(fatal_error)?.map_err(fatal_error)?;
+        let resumed = raft.is_initialized().await.map_err(fatal_error)?;
         let consensus = ErasedArc::new(Consensus {
             raft,
             raft_id,
             resumed,
             admission: inner.admission.clone(),
-            pacemaker: pacemaker.clone(),
+            timer: timer.clone(),
             commit_timeout: inner.config.commit_timeout,
         });
         // Whoever took the machine is the only one to come here.
         let _ = inner.consensus.set(consensus.clone());
-        let beating = pacemaker.run(consensus.raft.clone());
-        let beating = inner.cancel.clone().run_until_cancelled_owned(beating);
-        inner.tasks.spawn_on(beating, &inner.threads.handle());
-        self.follow(consensus);
+        let timer_task = timer.run(consensus.raft.clone());
+        let timer_task = inner.cancel.clone().run_until_cancelled_owned(timer_task);
+        inner.tasks.spawn_on(timer_task, &inner.runtime.handle());
+        self.spawn_monitor(consensus);
         Ok(())
     }
 
     /// Whether it is, or was, in a group. Not yet so after [`Self::prepare`], or a
     /// [`Self::bootstrap`] cut short.
-    pub fn is_initialised(&self) -> bool {
+    pub fn is_initialized(&self) -> bool {
         self.0.consensus.get().is_some_and(|c| c.in_group())
     }
 
@@ -294,23 +299,23 @@ impl Replica {
         let address = NodeAddress { node_id: config.node_id.clone(), addr: config.addr.clone() };
         let members = BTreeMap::from([(consensus.raft_id, address)]);
         let started = consensus.raft.initialize(members).await;
-        started.map_err(|e| StoreError::Refused(format!("cannot start a new cluster: {e}")))?;
-        consensus.leading_soon().await
+        started.map_err(|e| StoreError::Rejected(format!("cannot start a new cluster: {e}")))?;
+        consensus.wait_for_leadership().await
     }
 
     /// Takes the Raft id that the leader gave this replica. It then waits to be contacted: the
     /// leader's [`Replica::add_member`] completes only after this.
     pub async fn prepare(&self, raft_id: u64) -> Result<(), StoreError> {
-        let _turn = self.0.changing.lock().await;
+        let _guard = self.0.membership_lock.lock().await;
         if self.raft_id().is_some() {
-            return Err(StoreError::Refused("this manager already has a raft id".to_owned()));
+            return Err(StoreError::Rejected("this manager already has a raft id".to_owned()));
         }
         if raft_id == 0 {
-            return Err(StoreError::Refused("a raft id cannot be 0".to_owned()));
+            return Err(StoreError::Rejected("a raft id cannot be 0".to_owned()));
         }
         let identity = Identity { raft_id, node_id: self.0.config.node_id.clone() };
-        let written = self.0.log.set_identity(&identity).await;
-        written.map_err(gone)?;
+        let result = self.0.log.set_identity(&identity).await;
+        result.map_err(fatal_error)?;
         self.start(raft_id).await
     }
 
@@ -332,7 +337,7 @@ impl Replica {
     /// Adds a member: learner, then, once it has caught up (at most two minutes), voter. Also gives
     /// a known member its new address. Leader only.
     pub async fn add_member(&self, member: Member) -> Result<(), StoreError> {
-        let _turn = self.0.changing.lock().await;
+        let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.add_member(&member).boxed().await
     }
 
@@ -340,7 +345,7 @@ impl Replica {
     /// remove itself hands over and answers [`StoreError::NotLeader`] with its successor: ask that
     /// one. Leader only.
     pub async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
-        let _turn = self.0.changing.lock().await;
+        let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.remove_member(node_id).boxed().await
     }
 
@@ -352,19 +357,19 @@ impl Replica {
     /// Hands leadership to another member that answers and is `fit`. Leader only.
     pub async fn transfer_leadership_to(
         &self,
-        fit: impl Fn(&Member) -> bool + Send,
+        is_eligible: impl Fn(&Member) -> bool + Send,
     ) -> Result<(), StoreError> {
-        self.consensus()?.transfer_leadership(fit).boxed().await.map(|_| ())
+        self.consensus()?.transfer_leadership(is_eligible).boxed().await.map(|_| ())
     }
 
     /// How long the log may become from now on; until then what [`ReplicaConfig`] says holds.
-    pub fn limit_log(&self, limits: LogLimits) {
+    pub fn set_log_limits(&self, limits: LogLimits) {
         self.0.limits.send_replace(limits);
     }
 
     /// An error while its disk is as good as full: then nothing new should be written, so that it can go
     /// on with what there is.
-    pub fn check_room(&self) -> Result<(), NoRoom> {
+    pub fn check_disk_space(&self) -> Result<(), InsufficientSpace> {
         self.0.admission.check_disk()
     }
 
@@ -374,23 +379,24 @@ impl Replica {
     }
 
     /// How far it is, and what it takes. Looks at the disk.
-    pub fn figures(&self) -> ReplicaFigures {
+    pub fn metrics(&self) -> ReplicaMetrics {
         let metrics = self.0.consensus.get().map(|c| c.metrics());
-        let applied = metrics.as_ref().and_then(|m| m.last_applied).map_or(0, |at| at.index);
-        ReplicaFigures {
+        let applied =
+            metrics.as_ref().and_then(|m| m.last_applied).map_or(0, |log_id| log_id.index);
+        ReplicaMetrics {
             term: metrics.map_or(0, |m| m.current_term),
             applied,
-            log_bytes: self.0.log.bytes_behind(None),
+            log_bytes: self.0.log.bytes_after(None),
             snapshot_bytes: self.0.snapshot.bytes(),
         }
     }
 
     /// What an archive of `view`, which is this replica's, covers.
-    pub fn cover(&self, view: &View, saved_at_ns: i64) -> ArchiveCover {
+    pub fn archive_meta(&self, view: &View, saved_at_ns: i64) -> ArchiveMeta {
         let metrics = self.0.consensus.get().map(|c| c.metrics());
-        let term = metrics.and_then(|m| m.last_applied).map_or(0, |at| at.leader_id.term);
+        let term = metrics.and_then(|m| m.last_applied).map_or(0, |log_id| log_id.leader_id.term);
         let members = self.members().into_iter().map(|m| m.member).collect();
-        ArchiveCover { index: view.version(), term, saved_at_ns, members }
+        ArchiveMeta { index: view.version(), term, saved_at_ns, members }
     }
 
     /// Who is in the group and where, ordered by Raft id; changes as this replica learns of it,
@@ -426,18 +432,18 @@ impl Replica {
     }
 }
 
-fn gone(error: impl std::fmt::Display) -> StoreError {
+fn fatal_error(error: impl std::fmt::Display) -> StoreError {
     StoreError::Fatal(error.to_string())
 }
 
-fn unopened(error: std::io::Error) -> StoreError {
+fn open_error(error: std::io::Error) -> StoreError {
     match error.kind() {
-        std::io::ErrorKind::InvalidData => StoreError::Damaged(error.to_string()),
-        _ => gone(error),
+        std::io::ErrorKind::InvalidData => StoreError::Corrupted(error.to_string()),
+        _ => fatal_error(error),
     }
 }
 
-struct Opened {
+struct OpenedStorage {
     log: Log,
     snapshot: SnapshotFile,
     sealer: Arc<Sealer>,
@@ -445,34 +451,35 @@ struct Opened {
     identity: Option<Identity>,
 }
 
-async fn open_files(
+async fn open_storage(
     config: ReplicaConfig,
     fatal: watch::Sender<Option<String>>,
     (publisher, precomputed): (Arc<Publisher>, PrecomputedCell),
-) -> std::io::Result<Opened> {
-    let file = config.dir.join(config.backend.file());
+) -> std::io::Result<OpenedStorage> {
+    let file = config.dir.join(config.backend.file_name());
     let platform = config.platform.clone();
     let open = move || {
         let dir = &config.dir;
         let sealer = Arc::new(Sealer::new(&config.data_keys)?);
         let backend = config.platform.open_log(config.backend, dir)?;
-        let snapshot = SnapshotFile::new(dir, Arc::clone(&sealer)).on(config.platform.clone());
+        let snapshot =
+            SnapshotFile::new(dir, Arc::clone(&sealer)).with_platform(config.platform.clone());
         let machine = StateMachine::open(snapshot.clone(), publisher, precomputed)?;
         // Last, because it starts a thread that keeps the file open.
         let (log, identity) =
             Log::open(config.platform.clone(), backend, Arc::clone(&sealer), fatal)?;
         // What was purged is in the snapshot, or lost.
         if log.purged() > machine.applied() {
-            let text = format!("{}: the snapshot before its log is missing", dir.display());
-            return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
+            let message = format!("{}: the snapshot before its log is missing", dir.display());
+            return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
         }
-        Ok(Opened { log, snapshot, sealer, machine, identity })
+        Ok(OpenedStorage { log, snapshot, sealer, machine, identity })
     };
     let opened = platform.blocking(open).await;
     // The database panics at some kinds of damage; nothing else here does.
     let panicked = |_| {
-        let text = format!("{} is damaged", file.display());
-        std::io::Error::new(std::io::ErrorKind::InvalidData, text)
+        let message = format!("{} is damaged", file.display());
+        std::io::Error::new(std::io::ErrorKind::InvalidData, message)
     };
     opened.map_err(panicked)?
 }

@@ -21,7 +21,7 @@ pub use crate::replica::{Entry, ReplicaStatus};
 
 impl ReplicaConfig {
     /// Puts the replica on a simulated disk and processor, in place of `dir` and the host's threads.
-    pub fn on(mut self, disk: Disk, processor: Processor) -> Self {
+    pub fn with_simulation(mut self, disk: Disk, processor: Processor) -> Self {
         self.platform = Platform::Simulated(disk, processor);
         self
     }
@@ -49,24 +49,24 @@ pub struct RpcSummary {
     /// heartbeats.
     pub leader: Option<u64>,
     /// The call in words.
-    pub words: String,
+    pub description: String,
 }
 
 /// Reads a call's body; `None` if it does not decode.
-pub fn read(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
+pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
     match rpc {
         RaftRpc::Append => {
             let call = AppendCall::decode(body).ok()?;
             let target = call.target;
             let request = call.request().ok()?;
             let (term, leader) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
-            let words = format!(
+            let description = format!(
                 "append by {leader} of term {term}: {} after {:?}, committed {:?}",
                 request.entries.len(),
-                request.prev_log_id.map(|at| (at.leader_id.term, at.index)),
-                request.leader_commit.map(|at| at.index),
+                request.prev_log_id.map(|log_id| (log_id.leader_id.term, log_id.index)),
+                request.leader_commit.map(|log_id| log_id.index),
             );
-            Some(RpcSummary { target, term, leader: Some(leader), words })
+            Some(RpcSummary { target, term, leader: Some(leader), description })
         }
         RaftRpc::Vote => {
             let call = VoteCall::decode(body).ok()?;
@@ -74,15 +74,16 @@ pub fn read(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             let request = call.request().ok()?;
             let (term, candidate) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
             let kind = if pre { "a pre-vote" } else { "a vote" };
-            let last = request.last_log_id.map(|at| (at.leader_id.term, at.index));
-            let words = format!("{candidate} asks for {kind} in term {term}, log to {last:?}");
-            Some(RpcSummary { target, term, leader: None, words })
+            let last = request.last_log_id.map(|log_id| (log_id.leader_id.term, log_id.index));
+            let description =
+                format!("{candidate} asks for {kind} in term {term}, log to {last:?}");
+            Some(RpcSummary { target, term, leader: None, description })
         }
         RaftRpc::TransferLeader => {
             let call = TransferCall::decode(body).ok()?;
             let target = call.target;
-            let words = "asked to take over".to_owned();
-            Some(RpcSummary { target, term: 0, leader: None, words })
+            let description = "asked to take over".to_owned();
+            Some(RpcSummary { target, term: 0, leader: None, description })
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::erased_arc::ErasedArc;
 use crate::error::StoreError;
 use crate::raft::consensus::Consensus;
 use crate::tables::apply::PrecomputedCell;
-use crate::tables::batch::{Batch, Finished, check_size};
+use crate::tables::batch::{Batch, FinishedBatch, check_size};
 use crate::tables::change::Commit;
 use crate::tables::subscription::Lagged;
 use crate::tables::subscription::{Publisher, Subscription};
@@ -33,7 +33,7 @@ struct Inner {
 
 enum Backend {
     // Held from the decision until it is applied: each decision sees all before it.
-    Standalone { turn: Mutex<()> },
+    Standalone { write_lock: Mutex<()> },
     Replicated(Arc<Committer>),
 }
 
@@ -46,14 +46,14 @@ impl std::fmt::Debug for Store {
 impl Store {
     /// A store of its own, in memory: same semantics, no Raft.
     pub fn standalone() -> Store {
-        Self::supposing(&View::default())
+        Self::from_view(&View::default())
     }
 
     /// A store of its own that begins with what `view` shows. What is written there is nowhere else.
-    pub fn supposing(view: &View) -> Store {
+    pub fn from_view(view: &View) -> Store {
         let publisher = Publisher::new();
         publisher.replace(Arc::clone(&view.0));
-        Self::over(publisher, Backend::Standalone { turn: Mutex::new(()) })
+        Self::with_backend(publisher, Backend::Standalone { write_lock: Mutex::new(()) })
     }
 
     /// The store of a replica.
@@ -63,10 +63,10 @@ impl Store {
         precomputed: PrecomputedCell,
     ) -> Store {
         let committer = Committer::new(Arc::clone(&publisher), consensus, precomputed);
-        Self::over(publisher, Backend::Replicated(committer))
+        Self::with_backend(publisher, Backend::Replicated(committer))
     }
 
-    fn over(publisher: Arc<Publisher>, backend: Backend) -> Store {
+    fn with_backend(publisher: Arc<Publisher>, backend: Backend) -> Store {
         Store(ErasedArc::new(Inner { publisher, backend }))
     }
 
@@ -96,9 +96,9 @@ impl Store {
     pub async fn transact<R, E: From<StoreError>>(
         &self,
         now_ns: i64,
-        decide: impl FnMut(&mut Transaction) -> Result<R, E>,
+        body: impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.transact_once(now_ns, "", decide).await
+        self.transact_once(now_ns, "", body).await
     }
 
     /// As [`Self::transact`], but at most once for this `request_id`, also across leaders: a
@@ -108,26 +108,26 @@ impl Store {
         &self,
         now_ns: i64,
         request_id: &str,
-        decide: impl FnMut(&mut Transaction) -> Result<R, E>,
+        body: impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Result<R, E> {
         match &self.0.backend {
-            Backend::Standalone { turn } => {
-                transact_alone(&self.0.publisher, turn, now_ns, request_id, decide).await
+            Backend::Standalone { write_lock } => {
+                transact_standalone(&self.0.publisher, write_lock, now_ns, request_id, body).await
             }
-            Backend::Replicated(committer) => committer.transact(now_ns, request_id, decide).await,
+            Backend::Replicated(committer) => committer.transact(now_ns, request_id, body).await,
         }
     }
 }
 
 /// Decides and applies in one go: nobody else is asked.
-async fn transact_alone<R, E: From<StoreError>>(
+async fn transact_standalone<R, E: From<StoreError>>(
     publisher: &Publisher,
-    turn: &Mutex<()>,
+    write_lock: &Mutex<()>,
     now_ns: i64,
     request_id: &str,
-    mut decide: impl FnMut(&mut Transaction) -> Result<R, E>,
+    mut body: impl FnMut(&mut Transaction) -> Result<R, E>,
 ) -> Result<R, E> {
-    let _turn = turn.lock().await;
+    let _guard = write_lock.lock().await;
     let base = publisher.view();
     if let Some(version) = base.request_applied(request_id) {
         let request_id = request_id.to_owned();
@@ -135,13 +135,13 @@ async fn transact_alone<R, E: From<StoreError>>(
     }
     let index = base.version() + 1;
     let mut batch = Batch::new(base, index, now_ns);
-    let lost = || StoreError::Refused("the transaction was lost".to_owned());
-    let mut transaction = batch.begin().ok_or_else(lost)?;
-    let result = decide(&mut transaction)?;
-    let Some(bytes) = transaction.cost() else { return Ok(result) };
+    let aborted = || StoreError::Rejected("the transaction was lost".to_owned());
+    let mut transaction = batch.begin().ok_or_else(aborted)?;
+    let result = body(&mut transaction)?;
+    let Some(bytes) = transaction.encoded_size() else { return Ok(result) };
     check_size(bytes + request_id.len(), MAX_COMMAND_BYTES)?;
-    batch.keep(transaction, bytes, request_id);
-    if let Some(Finished { applied, .. }) = batch.finish() {
+    batch.commit(transaction, bytes, request_id);
+    if let Some(FinishedBatch { applied, .. }) = batch.finish() {
         publisher.commit(applied.state, Commit { version: index, changes: applied.changes });
     }
     Ok(result)

@@ -8,7 +8,7 @@ use swarm_api::{
     Annotations, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Placement,
     PlacementPreference, ResourceRequirements, Resources, TaskSpec,
 };
-use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, place};
+use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, schedule};
 
 const ROUNDS: usize = 5;
 /// Tasks of each service.
@@ -16,15 +16,16 @@ const REPLICAS: usize = 100;
 const ZONES: usize = 5;
 
 fn main() {
-    for (nodes, services, with) in
+    for (nodes, services, constrained) in
         [(1_000, 500, false), (1_000, 500, true), (10_000, 200, false), (10_000, 200, true)]
     {
-        let spec = if with { demanding() } else { TaskSpec::default() };
+        let spec = if constrained { constrained_spec() } else { TaskSpec::default() };
         let start = cluster(nodes);
         let rates: Vec<String> =
             (0..ROUNDS).map(|_| rate(start.clone(), services, &spec).to_string()).collect();
-        let what = if with { "with reservations, constraints and spread" } else { "plain" };
-        println!("placements on {nodes} nodes, {what}\t1/s\t{}", rates.join(","));
+        let variant =
+            if constrained { "with reservations, constraints and spread" } else { "plain" };
+        println!("placements on {nodes} nodes, {variant}\t1/s\t{}", rates.join(","));
     }
 }
 
@@ -35,7 +36,7 @@ fn rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> usize {
             (format!("service{s:021}"), (0..REPLICAS).map(|t| format!("{s:05}{t:020}")).collect())
         })
         .collect();
-    let begun = Instant::now();
+    let start = Instant::now();
     for (service_id, tasks) in &ids {
         let tasks = tasks
             .iter()
@@ -43,15 +44,15 @@ fn rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> usize {
             .collect();
         let network_drivers = vec!["overlay"];
         let group = Group { service_id, spec_version: 1, spec, ports: &[], network_drivers, tasks };
-        let decisions = place(&mut cluster, &[group], 0);
+        let decisions = schedule(&mut cluster, &[group], 0);
         assert!(decisions.iter().all(|d| matches!(d.outcome, Outcome::Node(_))), "all fit");
     }
     #[expect(clippy::cast_sign_loss, clippy::cast_precision_loss, reason = "a rate")]
-    let rate = ((services * REPLICAS) as f64 / begun.elapsed().as_secs_f64()) as usize;
+    let rate = ((services * REPLICAS) as f64 / start.elapsed().as_secs_f64()) as usize;
     rate
 }
 
-fn demanding() -> TaskSpec {
+fn constrained_spec() -> TaskSpec {
     let reservations =
         Resources { nano_cpus: 10_000_000, memory_bytes: 16 << 20, ..Default::default() };
     let placement = Placement {

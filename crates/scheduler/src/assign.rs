@@ -9,36 +9,36 @@ use crate::search::Search;
 use crate::spread::{Nodes, Rank};
 
 /// The best node for one task, which holds it from now on.
-pub(crate) fn take_best(
+pub(crate) fn assign_best(
     cluster: &mut ClusterView,
     search: &Search<'_>,
     task_id: &str,
 ) -> Option<String> {
     let profile = search.profile();
     let ranking = cluster.rankings.take(&cluster.nodes, &search.needs, &profile);
-    let chosen = search.tree(cluster, &ranking).assign(&mut Taking { cluster, search, task_id });
-    cluster.rankings.give_back(profile, ranking);
+    let chosen = search.tree(cluster, &ranking).assign(&mut Assigner { cluster, search, task_id });
+    cluster.rankings.put_back(profile, ranking);
     chosen.map(|index| cluster.rankings.ids[index].to_string())
 }
 
 /// One task that is being given to a node.
-pub(crate) struct Taking<'a> {
+pub(crate) struct Assigner<'a> {
     pub(crate) cluster: &'a mut ClusterView,
     pub(crate) search: &'a Search<'a>,
     pub(crate) task_id: &'a str,
 }
 
-impl Nodes for Taking<'_> {
+impl Nodes for Assigner<'_> {
     fn rank(&self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &*self.cluster;
         self.search.rank(nodes.get(&rankings.ids[index])?, index)
     }
 
-    fn take(&mut self, index: usize) -> Option<Rank> {
+    fn assign(&mut self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &mut *self.cluster;
         let info = Arc::make_mut(nodes.get_mut(&rankings.ids[index])?);
-        info.take(self.task_id, &self.search.needs.demand);
-        rankings.note(index);
+        info.reserve(self.task_id, &self.search.needs.demand);
+        rankings.mark_changed(index);
         self.search.rank(info, index)
     }
 }
@@ -49,7 +49,8 @@ pub(crate) fn preempt_or(
     cluster: &mut ClusterView,
     search: &Search<'_>,
     task: &Candidate<'_>,
-    why: impl FnOnce() -> String,
+    reason: impl FnOnce() -> String,
 ) -> Outcome {
-    preempt(cluster, search, task).map_or_else(|| Outcome::Unschedulable(why()), Outcome::Preempt)
+    preempt(cluster, search, task)
+        .map_or_else(|| Outcome::Unschedulable(reason()), Outcome::Preempt)
 }

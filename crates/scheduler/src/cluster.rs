@@ -26,7 +26,7 @@ pub struct ClusterView {
 impl ClusterView {
     /// Puts a node, or replaces what is known of it; its tasks stay.
     pub fn put_node(&mut self, node: Node) {
-        self.rankings.forget();
+        self.rankings.invalidate();
         let info = Arc::make_mut(self.nodes.entry(node.id.as_str().into()).or_default());
         info.resources.set_total(node.description.as_ref().and_then(|d| d.resources.as_ref()));
         info.node = Arc::new(node);
@@ -34,7 +34,7 @@ impl ClusterView {
 
     /// Forgets a node and what it held.
     pub fn remove_node(&mut self, node_id: &str) {
-        self.rankings.forget();
+        self.rankings.invalidate();
         self.nodes.remove(node_id);
     }
 
@@ -45,24 +45,25 @@ impl ClusterView {
         info.release(&task.id);
         let state = task.state();
         if task.is_on_node() {
-            let stays = task.moved_because.is_empty();
-            let active = stays && task.desired_state() <= TaskState::Complete;
-            let (demand, claims) = (Arc::new(Demand::of(task)), task.claimed.clone());
-            info.hold(&task.id, PlacedTask { demand, claims, active });
+            let not_evicted = task.eviction_reason.is_empty();
+            let active = not_evicted && task.desired_state() <= TaskState::Complete;
+            let (demand, claims) =
+                (Arc::new(Demand::from_task(task)), task.assigned_generic_resources.clone());
+            info.insert_task(&task.id, PlacedTask { demand, claims, active });
         }
         if matches!(state, TaskState::Failed | TaskState::Rejected) {
-            info.remember_failure(task);
+            info.record_failure(task);
         }
     }
 
     /// Takes note of what has become of a task. Most changes are of things that do not matter here.
     pub fn replace_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
         if let (Some(old), Some(new)) = (old, new)
-            && holds_the_same(old, new)
+            && has_same_reservation(old, new)
         {
             return;
         }
-        old.into_iter().for_each(|task| self.forget_task(task));
+        old.into_iter().for_each(|task| self.purge_task(task));
         new.into_iter().for_each(|task| self.put_task(task));
     }
 
@@ -74,33 +75,33 @@ impl ClusterView {
     }
 
     /// Forgets a task, its failure too: as if it had never been put.
-    pub fn forget_task(&mut self, task: &Task) {
+    pub fn purge_task(&mut self, task: &Task) {
         if let Some(info) = self.info_mut(&task.node_id) {
             info.release(&task.id);
-            info.forget_failure(task);
+            info.remove_failure(task);
         }
     }
 
     pub(crate) fn info_mut(&mut self, node_id: &str) -> Option<&mut NodeInfo> {
-        self.rankings.forget();
+        self.rankings.invalidate();
         self.nodes.get_mut(node_id).map(Arc::make_mut)
     }
 
     /// Changes what a node holds. Unlike with [`Self::info_mut`], rankings are corrected and not made anew.
-    pub(crate) fn change<R>(
+    pub(crate) fn update_node<R>(
         &mut self,
         node_id: &str,
-        change: impl FnOnce(&mut NodeInfo) -> R,
+        update: impl FnOnce(&mut NodeInfo) -> R,
     ) -> Option<R> {
-        let done = change(Arc::make_mut(self.nodes.get_mut(node_id)?));
-        self.rankings.note_id(node_id);
-        Some(done)
+        let result = update(Arc::make_mut(self.nodes.get_mut(node_id)?));
+        self.rankings.mark_changed_by_id(node_id);
+        Some(result)
     }
 
     /// What exactly a task has of its node's countable resources.
     pub fn claims(&self, node_id: &str, task_id: &str) -> &[GenericResource] {
-        let held = self.nodes.get(node_id).and_then(|info| info.tasks.get(task_id));
-        held.map_or(&[][..], |held| &held.claims)
+        let placed = self.nodes.get(node_id).and_then(|info| info.tasks.get(task_id));
+        placed.map_or(&[][..], |placed| &placed.claims)
     }
 
     /// One node.
@@ -110,14 +111,14 @@ impl ClusterView {
 }
 
 /// Whether the task has neither begun nor ended to hold anything, and holds what it held.
-fn holds_the_same(old: &Task, new: &Task) -> bool {
-    let what = |task: &Task| (task.desired_state, task.spec_version);
+fn has_same_reservation(old: &Task, new: &Task) -> bool {
+    let key = |task: &Task| (task.desired_state, task.spec_version);
     old.is_on_node()
         && new.is_on_node()
-        && what(old) == what(new)
+        && key(old) == key(new)
         && old.node_id == new.node_id
-        && old.moved_because == new.moved_because
-        && old.claimed == new.claimed
+        && old.eviction_reason == new.eviction_reason
+        && old.assigned_generic_resources == new.assigned_generic_resources
         && old.endpoint == new.endpoint
         && old.spec == new.spec
 }

@@ -29,7 +29,7 @@ impl Demand {
     }
 
     /// The demand of a stored task.
-    pub fn of(task: &Task) -> Demand {
+    pub fn from_task(task: &Task) -> Demand {
         let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         match &task.spec {
             Some(spec) => Demand::new(&task.service_id, spec, ports),

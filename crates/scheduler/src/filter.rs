@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_api::constraint::Constraint;
-use swarm_api::level::{self, Feature};
+use swarm_api::feature_gate::{self, Feature};
 use swarm_api::{Node, Platform, Plugin, TaskSpec, mount};
 
 use crate::demand::Demand;
@@ -19,7 +19,7 @@ pub(crate) enum Filter {
     Disk,
     Resources,
     Plugin,
-    Release,
+    FeatureLevel,
     Constraints,
     Platform,
     HostPort,
@@ -28,14 +28,14 @@ pub(crate) enum Filter {
 }
 
 /// Drivers that every node ever had, by the kind that nodes list them under.
-const EVERYWHERE: [(&str, &[&str]); 3] = [
+const BUILTIN_DRIVERS: [(&str, &[&str]); 3] = [
     ("Volume", &["", "local"]),
     ("Log", &["", "json-file", "local", "none"]),
     ("Network", &["overlay"]),
 ];
 
 /// The requirements that the tasks of one group have of a node.
-pub(crate) struct Needs {
+pub(crate) struct Requirements {
     pub(crate) demand: Arc<Demand>,
     /// `None` if one of them cannot be read, so that no node meets it. The control API refuses such specs.
     pub(crate) constraints: Option<Vec<Constraint>>,
@@ -46,22 +46,26 @@ pub(crate) struct Needs {
     pub(crate) features: Vec<&'static Feature>,
     pub(crate) max_replicas: u64,
     /// Whether they write to a volume that may have one writer at a time. Each node has a volume of its own.
-    pub(crate) writes_alone: bool,
+    pub(crate) is_exclusive_writer: bool,
 }
 
-impl Needs {
-    pub(crate) fn new(demand: Demand, spec: &TaskSpec, network_drivers: &[&str]) -> Needs {
+impl Requirements {
+    pub(crate) fn new(demand: Demand, spec: &TaskSpec, network_drivers: &[&str]) -> Requirements {
         let placement = spec.placement.as_ref();
         let texts = placement.map_or(&[][..], |p| &p.constraints);
         let mounts = spec.container.as_ref().map_or(&[][..], |c| &c.mounts);
-        Needs {
+        Requirements {
             drivers: drivers(spec, network_drivers),
             demand: Arc::new(demand),
             constraints: texts.iter().map(|text| Constraint::parse(text).ok()).collect(),
-            platforms: placement.map_or(&[][..], |p| &p.platforms).iter().map(normal).collect(),
-            features: level::of_container(spec).collect(),
+            platforms: placement
+                .map_or(&[][..], |p| &p.platforms)
+                .iter()
+                .map(normalize_platform)
+                .collect(),
+            features: feature_gate::required_to_run(spec).collect(),
             max_replicas: placement.map_or(0, |p| p.max_replicas),
-            writes_alone: mounts.iter().any(mount::writes_alone),
+            is_exclusive_writer: mounts.iter().any(mount::is_exclusive_writer),
         }
     }
 
@@ -76,20 +80,24 @@ impl Needs {
             Filter::Ready => !info.is_available(),
             Filter::Disk => info.node.full_disk().is_some(),
             Filter::Resources => !info.has_resources(&self.demand),
-            Filter::Plugin => self.drivers.iter().any(|driver| lacks(&info.node, driver)),
-            Filter::Release => !self.features.iter().all(|feature| info.node.knows(feature)),
+            Filter::Plugin => {
+                self.drivers.iter().any(|driver| is_driver_missing(&info.node, driver))
+            }
+            Filter::FeatureLevel => {
+                !self.features.iter().all(|feature| info.node.supports(feature))
+            }
             Filter::Constraints => {
-                let holds = |all: &Vec<Constraint>| all.iter().all(|c| c.matches(&info.node));
-                !self.constraints.as_ref().is_some_and(holds)
+                let all_match = |all: &Vec<Constraint>| all.iter().all(|c| c.matches(&info.node));
+                !self.constraints.as_ref().is_some_and(all_match)
             }
             Filter::Platform => !self.runs_on(info),
             Filter::HostPort => !info.has_ports(&self.demand),
             Filter::MaxReplicas => {
-                let here = || info.active_of(&self.demand.service_id) as u64;
-                self.max_replicas > 0 && here() >= self.max_replicas
+                let replicas = || info.active_for_service(&self.demand.service_id) as u64;
+                self.max_replicas > 0 && replicas() >= self.max_replicas
             }
             Filter::SingleWriter => {
-                self.writes_alone && info.active_of(&self.demand.service_id) > 0
+                self.is_exclusive_writer && info.active_for_service(&self.demand.service_id) > 0
             }
         }
     }
@@ -99,8 +107,8 @@ impl Needs {
             return true;
         }
         let platform = info.node.description.as_ref().and_then(|d| d.platform.as_ref());
-        let Some((os, arch)) = platform.map(normal) else { return false };
-        let fits = |want: &str, has: &str| want.is_empty() || want == has;
+        let Some((os, arch)) = platform.map(normalize_platform) else { return false };
+        let fits = |required: &str, actual: &str| required.is_empty() || required == actual;
         self.platforms.iter().any(|(o, a)| fits(o, &os) && fits(a, &arch))
     }
 }
@@ -111,26 +119,28 @@ fn drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, String)> {
     let volumes = mounts.map(|mount| ("Volume", mount.volume_driver.as_str()));
     let log = spec.log_driver.iter().map(|driver| ("Log", driver.name.as_str()));
     let networks = networks.iter().map(|driver| ("Network", *driver));
-    let known = |(kind, name): &(&'static str, &str)| {
-        EVERYWHERE.iter().any(|(of, names)| of == kind && names.contains(name))
+    let is_builtin = |(kind, name): &(&'static str, &str)| {
+        BUILTIN_DRIVERS
+            .iter()
+            .any(|(builtin_kind, names)| builtin_kind == kind && names.contains(name))
     };
-    let rare = volumes.chain(log).chain(networks).filter(|driver| !known(driver));
-    rare.map(|(kind, name)| (kind, name.to_owned())).collect()
+    let external = volumes.chain(log).chain(networks).filter(|driver| !is_builtin(driver));
+    external.map(|(kind, name)| (kind, name.to_owned())).collect()
 }
 
 /// Whether the node says what it has of this kind, and not this. Docker's names may end in `:latest`.
-pub(crate) fn lacks(node: &Node, (kind, name): &(&'static str, String)) -> bool {
+pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, String)) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let mut listed = engine.into_iter().flat_map(|e| &e.plugins).filter(|p| p.kind == *kind);
-    let is = |plugin: &Plugin| plugin.name.trim_end_matches(":latest") == name;
-    listed.clone().next().is_some() && !listed.any(is)
+    let is_match = |plugin: &Plugin| plugin.name.trim_end_matches(":latest") == name;
+    listed.clone().next().is_some() && !listed.any(is_match)
 }
 
 /// `no suitable node (…)`, with the filters that nodes did not pass.
 pub(crate) fn explanation(failed: impl Iterator<Item = Filter>) -> String {
     match summary(failed) {
-        what if what.is_empty() => "no suitable node".to_owned(),
-        what => format!("no suitable node ({what})"),
+        details if details.is_empty() => "no suitable node".to_owned(),
+        details => format!("no suitable node ({details})"),
     }
 }
 
@@ -143,7 +153,8 @@ pub(crate) fn summary(failed: impl Iterator<Item = Filter>) -> String {
     let mut counts: Vec<_> = counts.into_iter().collect();
     // The sort is stable: equal counts stay in the order of the checks.
     counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let parts: Vec<String> = counts.into_iter().map(|(what, count)| what.words(count)).collect();
+    let parts: Vec<String> =
+        counts.into_iter().map(|(filter, count)| filter.describe(count)).collect();
     parts.join("; ")
 }
 
@@ -154,7 +165,7 @@ impl Filter {
         Filter::Ready,
         Filter::Disk,
         Filter::Plugin,
-        Filter::Release,
+        Filter::FeatureLevel,
         Filter::Constraints,
         Filter::Platform,
     ];
@@ -169,7 +180,7 @@ impl Filter {
         Filter::Disk,
         Filter::Resources,
         Filter::Plugin,
-        Filter::Release,
+        Filter::FeatureLevel,
         Filter::Constraints,
         Filter::Platform,
         Filter::HostPort,
@@ -177,14 +188,14 @@ impl Filter {
         Filter::SingleWriter,
     ];
 
-    fn words(self, count: usize) -> String {
+    fn describe(self, count: usize) -> String {
         let nodes = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
         match self {
             Filter::Ready => format!("{nodes} not available for new tasks"),
             Filter::Disk => format!("no room on the disk of {nodes}"),
             Filter::Resources => format!("insufficient resources on {nodes}"),
             Filter::Plugin => format!("missing plugin on {nodes}"),
-            Filter::Release => format!("swarmd too old on {nodes}"),
+            Filter::FeatureLevel => format!("swarmd too old on {nodes}"),
             Filter::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
             Filter::Platform => format!("unsupported platform on {nodes}"),
             Filter::HostPort => format!("host-mode port already in use on {nodes}"),
@@ -195,7 +206,7 @@ impl Filter {
 }
 
 /// Operating system and architecture under their usual names.
-pub(crate) fn normal(platform: &Platform) -> (String, String) {
+pub(crate) fn normalize_platform(platform: &Platform) -> (String, String) {
     let arch = match platform.architecture.to_lowercase().as_str() {
         "x86_64" | "x86-64" => "amd64".to_owned(),
         "aarch64" => "arm64".to_owned(),

@@ -7,7 +7,7 @@ use swarm_api::{
     ResourceRequirements, Resources, Task, TaskSpec, TaskState, TaskStatus,
 };
 
-use crate::{Candidate, ClusterView, Decision, Group, Outcome, place};
+use crate::{Candidate, ClusterView, Decision, Group, Outcome, schedule};
 
 pub(crate) const SECOND: i64 = 1_000_000_000;
 
@@ -21,7 +21,7 @@ pub(crate) fn node(id: &str) -> Node {
     }
 }
 
-pub(crate) fn labelled(id: &str, key: &str, value: &str) -> Node {
+pub(crate) fn labeled(id: &str, key: &str, value: &str) -> Node {
     let labels = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let annotations = Some(Annotations { name: String::new(), labels });
     Node { spec: Some(NodeSpec { annotations, ..Default::default() }), ..node(id) }
@@ -58,11 +58,11 @@ pub(crate) fn reserving(memory_bytes: i64) -> TaskSpec {
     TaskSpec { resources, ..Default::default() }
 }
 
-pub(crate) fn placed(placement: Placement) -> TaskSpec {
+pub(crate) fn with_placement(placement: Placement) -> TaskSpec {
     TaskSpec { placement: Some(placement), ..Default::default() }
 }
 
-pub(crate) fn put(
+pub(crate) fn schedule_tasks(
     cluster: &mut ClusterView,
     spec: &TaskSpec,
     ports: &[PortConfig],
@@ -75,15 +75,15 @@ pub(crate) fn put(
         .collect();
     let group =
         Group { service_id: "s1", spec_version: 1, spec, ports, network_drivers: vec![], tasks };
-    let words = |d: Decision| match d.outcome {
+    let describe = |d: Decision| match d.outcome {
         Outcome::Node(id) => id,
-        Outcome::Unschedulable(why) => why,
-        Outcome::After { node_id, .. } => {
+        Outcome::Unschedulable(reason) => reason,
+        Outcome::StopFirst { node_id, .. } => {
             panic!("it has no predecessor, and is to run on {node_id} after it")
         }
-        Outcome::Preempt(room) => panic!("it displaces {room:?}"),
+        Outcome::Preempt(preemption) => panic!("it displaces {preemption:?}"),
     };
-    place(cluster, &[group], 10 * SECOND).into_iter().map(words).collect()
+    schedule(cluster, &[group], 10 * SECOND).into_iter().map(describe).collect()
 }
 
 pub(crate) fn count(placed: &[String]) -> BTreeMap<&str, usize> {

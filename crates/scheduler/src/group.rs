@@ -45,11 +45,11 @@ pub enum Outcome {
     /// To this node, which already holds it in the cluster view.
     Node(String),
     /// To this node, which already holds it in the cluster view, but not beside its predecessor: that has to stop first.
-    After {
+    StopFirst {
         /// The node.
         node_id: String,
         /// In words, why not beside it; empty if that was not asked for.
-        because: String,
+        reason: String,
     },
     /// To no node now, because of this.
     Unschedulable(String),

@@ -11,11 +11,11 @@ use crate::demand::Demand;
 use crate::resources::NodeResources;
 
 /// Failures older than this say nothing about a node any more.
-const FAILURE_MEMORY_NS: i64 = 5 * 60 * 1_000_000_000;
+const FAILURE_WINDOW_NS: i64 = 5 * 60 * 1_000_000_000;
 /// Failures of one spec on one node from which the node is avoided.
-const FAILURES_AVOIDED: usize = 5;
+const FAILURE_THRESHOLD: usize = 5;
 /// Failure times kept per node and spec; more would change no decision.
-const FAILURES_KEPT: usize = 64;
+const MAX_RECORDED_FAILURES: usize = 64;
 
 /// One node with its tasks. Copies share what they do not change: each pass works on a copy, and changes a few tasks on many
 /// nodes.
@@ -23,7 +23,7 @@ const FAILURES_KEPT: usize = 64;
 pub struct NodeInfo {
     pub(crate) node: Arc<Node>,
     pub(crate) tasks: imbl::HashMap<Arc<str>, PlacedTask>,
-    active_of_service: imbl::HashMap<Arc<str>, usize>,
+    active_by_service: imbl::HashMap<Arc<str>, usize>,
     active: usize,
     pub(crate) resources: NodeResources,
     /// By protocol and number, how many tasks have the port: two, while one waits for the other to stop.
@@ -44,8 +44,8 @@ pub(crate) struct PlacedTask {
 
 impl NodeInfo {
     /// Tasks of the service that are meant to go on running here.
-    pub fn active_of(&self, service_id: &str) -> usize {
-        self.active_of_service.get(service_id).copied().unwrap_or(0)
+    pub fn active_for_service(&self, service_id: &str) -> usize {
+        self.active_by_service.get(service_id).copied().unwrap_or(0)
     }
 
     /// All tasks that are meant to go on running here.
@@ -58,14 +58,14 @@ impl NodeInfo {
     }
 
     pub(crate) fn has_resources(&self, demand: &Demand) -> bool {
-        self.resources.lacks(demand).next().is_none()
+        self.resources.shortages(demand).next().is_none()
     }
 
     pub(crate) fn has_ports(&self, demand: &Demand) -> bool {
-        !demand.host_ports.iter().any(|port| self.holds_port(port))
+        !demand.host_ports.iter().any(|port| self.is_port_in_use(port))
     }
 
-    pub(crate) fn holds_port(&self, port: &(i32, u32)) -> bool {
+    pub(crate) fn is_port_in_use(&self, port: &(i32, u32)) -> bool {
         self.host_ports.contains_key(port)
     }
 
@@ -80,42 +80,42 @@ impl NodeInfo {
             return 0;
         }
         let key = (service_id.to_owned(), spec_version);
-        let recent = |at: &&i64| now_ns.saturating_sub(**at) <= FAILURE_MEMORY_NS;
+        let recent = |at: &&i64| now_ns.saturating_sub(**at) <= FAILURE_WINDOW_NS;
         let count = self.failures.get(&key).map_or(0, |f| f.values().filter(recent).count());
-        if count >= FAILURES_AVOIDED { count } else { 0 }
+        if count >= FAILURE_THRESHOLD { count } else { 0 }
     }
 
     /// Takes what a newly placed task needs.
-    pub(crate) fn take(&mut self, task_id: &str, demand: &Arc<Demand>) {
+    pub(crate) fn reserve(&mut self, task_id: &str, demand: &Arc<Demand>) {
         self.release(task_id);
         let claims = self.resources.claim(demand);
-        self.hold(task_id, PlacedTask { demand: Arc::clone(demand), claims, active: true });
+        self.insert_task(task_id, PlacedTask { demand: Arc::clone(demand), claims, active: true });
     }
 
-    pub(crate) fn hold(&mut self, task_id: &str, held: PlacedTask) {
-        self.count(&held, 1);
-        self.tasks.insert(task_id.into(), held);
+    pub(crate) fn insert_task(&mut self, task_id: &str, placed: PlacedTask) {
+        self.update_counts(&placed, 1);
+        self.tasks.insert(task_id.into(), placed);
     }
 
     pub(crate) fn release(&mut self, task_id: &str) -> Option<PlacedTask> {
-        let held = self.tasks.remove(task_id)?;
-        self.count(&held, -1);
-        Some(held)
+        let placed = self.tasks.remove(task_id)?;
+        self.update_counts(&placed, -1);
+        Some(placed)
     }
 
-    fn count(&mut self, held: &PlacedTask, sign: i64) {
-        let demand = &held.demand;
-        self.resources.count(demand, &held.claims, sign);
+    fn update_counts(&mut self, placed: &PlacedTask, sign: i64) {
+        let demand = &placed.demand;
+        self.resources.update_reserved(demand, &placed.claims, sign);
         for port in &demand.host_ports {
-            tally(&mut self.host_ports, *port, sign);
+            adjust_count(&mut self.host_ports, *port, sign);
         }
-        if held.active {
-            tally(&mut self.active_of_service, demand.service_id.as_str().into(), sign);
+        if placed.active {
+            adjust_count(&mut self.active_by_service, demand.service_id.as_str().into(), sign);
             self.active = self.active.saturating_add_signed(sign as isize);
         }
     }
 
-    pub(crate) fn forget_failure(&mut self, task: &Task) {
+    pub(crate) fn remove_failure(&mut self, task: &Task) {
         let key = (task.service_id.clone(), task.spec_version);
         if let Some(times) = self.failures.get_mut(&key) {
             times.remove(&task.id);
@@ -125,13 +125,14 @@ impl NodeInfo {
         }
     }
 
-    pub(crate) fn remember_failure(&mut self, task: &Task) {
-        let at = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
-        let at = at.map_or(0, to_nanos);
+    pub(crate) fn record_failure(&mut self, task: &Task) {
+        let failed_at = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
+        let failed_at = failed_at.map_or(0, to_nanos);
         let times = self.failures.entry((task.service_id.clone(), task.spec_version)).or_default();
-        times.insert(task.id.clone(), at);
-        if times.len() > FAILURES_KEPT
-            && let Some(oldest) = times.iter().min_by_key(|(_, at)| **at).map(|(id, _)| id.clone())
+        times.insert(task.id.clone(), failed_at);
+        if times.len() > MAX_RECORDED_FAILURES
+            && let Some(oldest) =
+                times.iter().min_by_key(|(_, failed_at)| **failed_at).map(|(id, _)| id.clone())
         {
             times.remove(&oldest);
         }
@@ -139,7 +140,7 @@ impl NodeInfo {
 }
 
 /// Adds one to a counter or takes one away; a counter at zero is forgotten.
-fn tally<K: Eq + Hash + Clone>(counts: &mut imbl::HashMap<K, usize>, key: K, sign: i64) {
+fn adjust_count<K: Eq + Hash + Clone>(counts: &mut imbl::HashMap<K, usize>, key: K, sign: i64) {
     let count = counts.get(&key).copied().unwrap_or(0).saturating_add_signed(sign as isize);
     if count == 0 {
         counts.remove(&key);

@@ -20,28 +20,32 @@ pub(crate) fn preempt(
 ) -> Option<Preemption> {
     let ClusterView { nodes, priorities, rankings, .. } = cluster;
     let priorities = priorities.as_ref()?;
-    rankings.forget();
-    let of = |service: &str| priorities.get(service).copied().unwrap_or(0);
-    let own = of(search.group.service_id);
+    rankings.invalidate();
+    let priority_of = |service: &str| priorities.get(service).copied().unwrap_or(0);
+    let task_priority = priority_of(search.group.service_id);
     let mut best: Option<(Cost, String, Vec<String>)> = None;
-    let open = |id: &str| task.node_id.is_none_or(|only| only == id);
-    for (node_id, info) in nodes.iter_mut().filter(|(id, _)| open(id)) {
+    let is_allowed = |id: &str| task.node_id.is_none_or(|only| only == id);
+    for (node_id, info) in nodes.iter_mut().filter(|(id, _)| is_allowed(id)) {
         if Filter::BY_NODE.into_iter().any(|filter| search.needs.fails(filter, info)) {
             continue;
         }
-        let Some((cost, displaced)) = cost(Arc::make_mut(info), search, own, &of) else { continue };
-        if best.as_ref().is_none_or(|(least, ..)| cost < *least) {
+        let Some((cost, displaced)) =
+            cost(Arc::make_mut(info), search, task_priority, &priority_of)
+        else {
+            continue;
+        };
+        if best.as_ref().is_none_or(|(lowest, ..)| cost < *lowest) {
             best = Some((cost, node_id.to_string(), displaced));
         }
     }
     let (_, node_id, displaced) = best?;
     let info = Arc::make_mut(nodes.get_mut(node_id.as_str())?);
     for id in &displaced {
-        if let Some(held) = info.release(id) {
-            info.hold(id, PlacedTask { active: false, ..held });
+        if let Some(placed) = info.release(id) {
+            info.insert_task(id, PlacedTask { active: false, ..placed });
         }
     }
-    info.take(task.task_id, &search.needs.demand);
+    info.reserve(task.task_id, &search.needs.demand);
     Some(Preemption { node_id, displaced })
 }
 
@@ -49,45 +53,52 @@ pub(crate) fn preempt(
 fn cost(
     info: &mut NodeInfo,
     search: &Search<'_>,
-    own: i32,
-    of: &impl Fn(&str) -> i32,
+    task_priority: i32,
+    priority_of: &impl Fn(&str) -> i32,
 ) -> Option<(Cost, Vec<String>)> {
-    let stopping = |held: &PlacedTask| !held.active;
-    let mut gone: Vec<(String, PlacedTask)> = take_out(info, |held| stopping(held));
-    let mut weaker: Vec<(i32, String)> = info
+    let stopping = |placed: &PlacedTask| !placed.active;
+    let mut removed: Vec<(String, PlacedTask)> = remove_matching(info, |placed| stopping(placed));
+    let mut candidates: Vec<(i32, String)> = info
         .tasks
         .iter()
-        .map(|(id, held)| (of(&held.demand.service_id), id.to_string()))
-        .filter(|(priority, _)| *priority < own)
+        .map(|(id, placed)| (priority_of(&placed.demand.service_id), id.to_string()))
+        .filter(|(priority, _)| *priority < task_priority)
         .collect();
-    weaker.sort_unstable();
+    candidates.sort_unstable();
     let fits = |info: &NodeInfo| search.needs.first_failed(info).is_none();
-    let mut out: Vec<(i32, String, PlacedTask)> = Vec::new();
-    for (priority, id) in weaker {
+    let mut victims: Vec<(i32, String, PlacedTask)> = Vec::new();
+    for (priority, id) in candidates {
         if fits(info) {
             break;
         }
-        out.extend(info.release(&id).map(|held| (priority, id, held)));
+        victims.extend(info.release(&id).map(|placed| (priority, id, placed)));
     }
-    let enough = fits(info);
+    let is_feasible = fits(info);
     let mut displaced = Vec::new();
     let mut highest = None;
     // Those that did not help stay; the most important is asked first.
-    for (priority, id, held) in out.into_iter().rev() {
-        info.hold(&id, held);
-        if enough && !fits(info) {
-            gone.extend(info.release(&id).map(|held| (id.clone(), held)));
+    for (priority, id, placed) in victims.into_iter().rev() {
+        info.insert_task(&id, placed);
+        if is_feasible && !fits(info) {
+            removed.extend(info.release(&id).map(|placed| (id.clone(), placed)));
             highest = highest.max(Some(priority));
             displaced.push(id);
         }
     }
-    gone.into_iter().for_each(|(id, held)| info.hold(&id, held));
-    enough.then_some(((highest, displaced.len()), displaced))
+    removed.into_iter().for_each(|(id, placed)| info.insert_task(&id, placed));
+    is_feasible.then_some(((highest, displaced.len()), displaced))
 }
 
-fn take_out(info: &mut NodeInfo, which: impl Fn(&PlacedTask) -> bool) -> Vec<(String, PlacedTask)> {
-    let ids: Vec<String> =
-        info.tasks.iter().filter(|(_, held)| which(held)).map(|(id, _)| id.to_string()).collect();
+fn remove_matching(
+    info: &mut NodeInfo,
+    predicate: impl Fn(&PlacedTask) -> bool,
+) -> Vec<(String, PlacedTask)> {
+    let ids: Vec<String> = info
+        .tasks
+        .iter()
+        .filter(|(_, placed)| predicate(placed))
+        .map(|(id, _)| id.to_string())
+        .collect();
     ids.into_iter().filter_map(|id| Some((id.clone(), info.release(&id)?))).collect()
 }
 

@@ -4,16 +4,16 @@ use swarm_api::{Node, PlacementPreference};
 
 /// The node's value at each level of the tree; an absent label is the empty one. Preferences on anything but labels are
 /// ignored.
-pub(crate) fn values<'n>(node: &'n Node, preferences: &[PlacementPreference]) -> Vec<&'n str> {
-    preferences.iter().filter_map(|p| value(node, &p.spread)).collect()
+pub(crate) fn label_path<'n>(node: &'n Node, preferences: &[PlacementPreference]) -> Vec<&'n str> {
+    preferences.iter().filter_map(|p| label_value(node, &p.spread)).collect()
 }
 
-fn value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
+fn label_value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
     let strip = |prefix: &str| {
         let head = descriptor.get(..prefix.len())?;
         head.eq_ignore_ascii_case(prefix).then(|| &descriptor[prefix.len()..])
     };
-    let found = if let Some(key) = strip("node.labels.") {
+    let label = if let Some(key) = strip("node.labels.") {
         let annotations = node.spec.as_ref().and_then(|s| s.annotations.as_ref());
         annotations.and_then(|a| a.labels.get(key))
     } else {
@@ -21,5 +21,5 @@ fn value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
         engine.and_then(|e| e.labels.get(key))
     };
-    Some(found.map_or("", String::as_str))
+    Some(label.map_or("", String::as_str))
 }

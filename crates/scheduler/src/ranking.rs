@@ -8,28 +8,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_api::PlacementPreference;
-use swarm_api::level::Feature;
+use swarm_api::feature_gate::Feature;
 
-use crate::filter::{Filter, Needs};
+use crate::filter::{Filter, Requirements};
 use crate::node::NodeInfo;
-use crate::preference::values;
+use crate::preference::label_path;
 
 /// Rankings kept at once; clusters whose services all ask for something else make new ones all the time.
-const KEPT: usize = 32;
+const MAX_CACHED_RANKINGS: usize = 32;
 
 /// How good a node is for a service that has nothing there; the smallest is best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BaseRank {
     /// The smaller, the fuller; 0 for all where tasks are spread.
-    pub(crate) emptiness: i64,
+    pub(crate) binpack_score: i64,
     pub(crate) total: usize,
     pub(crate) index: usize,
 }
 
 impl BaseRank {
-    pub(crate) fn of(info: &NodeInfo, index: usize, binpack: bool) -> BaseRank {
-        let emptiness = if binpack { -info.resources.fullness() } else { 0 };
-        BaseRank { emptiness, total: info.active(), index }
+    pub(crate) fn new(info: &NodeInfo, index: usize, binpack: bool) -> BaseRank {
+        let binpack_score = if binpack { -info.resources.utilization() } else { 0 };
+        BaseRank { binpack_score, total: info.active(), index }
     }
 }
 
@@ -59,50 +59,54 @@ pub(crate) struct Leaf {
 pub(crate) struct Ranking {
     pub(crate) leaves: Vec<Leaf>,
     /// By a node's index its leaf, and where it stands there if it takes such tasks at all.
-    places: Vec<(usize, Option<BaseRank>)>,
+    positions: Vec<(usize, Option<BaseRank>)>,
     binpack: bool,
     /// How many of the changes it has seen.
-    seen: usize,
+    applied: usize,
 }
 
 impl Ranking {
     pub(crate) fn new<'n>(
         nodes: impl Iterator<Item = &'n Arc<NodeInfo>>,
-        needs: &Needs,
+        needs: &Requirements,
         profile: &Profile,
     ) -> Ranking {
-        let mut ranking =
-            Ranking { leaves: Vec::new(), places: Vec::new(), binpack: profile.binpack, seen: 0 };
-        let mut known: BTreeMap<Vec<&str>, usize> = BTreeMap::new();
+        let mut ranking = Ranking {
+            leaves: Vec::new(),
+            positions: Vec::new(),
+            binpack: profile.binpack,
+            applied: 0,
+        };
+        let mut leaf_by_path: BTreeMap<Vec<&str>, usize> = BTreeMap::new();
         for (index, info) in nodes.enumerate() {
-            let path = values(&info.node, &profile.preferences);
-            let leaf = *known.entry(path).or_insert_with_key(|path| {
+            let path = label_path(&info.node, &profile.preferences);
+            let leaf = *leaf_by_path.entry(path).or_insert_with_key(|path| {
                 let path = path.iter().map(|value| (*value).to_owned()).collect();
                 ranking.leaves.push(Leaf { path, ..Leaf::default() });
                 ranking.leaves.len() - 1
             });
             let fits = !Filter::BY_NODE.into_iter().any(|filter| needs.fails(filter, info));
-            let base = fits.then(|| BaseRank::of(info, index, profile.binpack));
+            let base = fits.then(|| BaseRank::new(info, index, profile.binpack));
             ranking.leaves[leaf].order.extend(base);
-            ranking.places.push((leaf, base));
+            ranking.positions.push((leaf, base));
         }
         ranking
     }
 
     /// The leaf that a node is in.
     pub(crate) fn leaf_of(&self, index: usize) -> usize {
-        self.places[index].0
+        self.positions[index].0
     }
 
     /// Puts a node where it belongs now.
-    fn correct(&mut self, info: &NodeInfo, index: usize) {
-        let (leaf, Some(base)) = &mut self.places[index] else { return };
-        let now = BaseRank::of(info, index, self.binpack);
-        if now != *base {
+    fn update(&mut self, info: &NodeInfo, index: usize) {
+        let (leaf, Some(base)) = &mut self.positions[index] else { return };
+        let current = BaseRank::new(info, index, self.binpack);
+        if current != *base {
             let order = &mut self.leaves[*leaf].order;
             order.remove(base);
-            order.insert(now);
-            *base = now;
+            order.insert(current);
+            *base = current;
         }
     }
 }
@@ -112,7 +116,7 @@ impl Ranking {
 pub(crate) struct Rankings {
     /// Ids of the nodes by index.
     pub(crate) ids: Vec<Arc<str>>,
-    kept: Vec<(Profile, Ranking)>,
+    cached: Vec<(Profile, Ranking)>,
     changed: Vec<usize>,
 }
 
@@ -125,19 +129,19 @@ impl PartialEq for Rankings {
 
 impl Rankings {
     /// Something has changed that was not noted.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         if !self.ids.is_empty() {
             *self = Rankings::default();
         }
     }
 
     /// A node has got a task.
-    pub(crate) fn note(&mut self, index: usize) {
+    pub(crate) fn mark_changed(&mut self, index: usize) {
         self.changed.push(index);
     }
 
     /// Notes that the tasks of the node have changed.
-    pub(crate) fn note_id(&mut self, node_id: &str) {
+    pub(crate) fn mark_changed_by_id(&mut self, node_id: &str) {
         // Where there is none, there is no ranking yet.
         self.changed.extend(self.ids.binary_search_by(|id| (**id).cmp(node_id)));
     }
@@ -146,32 +150,32 @@ impl Rankings {
     pub(crate) fn take(
         &mut self,
         nodes: &BTreeMap<Arc<str>, Arc<NodeInfo>>,
-        needs: &Needs,
+        needs: &Requirements,
         profile: &Profile,
     ) -> Ranking {
         if self.ids.is_empty() {
             self.ids = nodes.keys().cloned().collect();
         }
-        let known = self.kept.iter().position(|(of, _)| of == profile);
-        let Some((_, mut ranking)) = known.map(|at| self.kept.remove(at)) else {
+        let position = self.cached.iter().position(|(cached, _)| cached == profile);
+        let Some((_, mut ranking)) = position.map(|index| self.cached.remove(index)) else {
             let mut ranking = Ranking::new(nodes.values(), needs, profile);
-            ranking.seen = self.changed.len();
+            ranking.applied = self.changed.len();
             return ranking;
         };
-        for index in &self.changed[ranking.seen..] {
+        for index in &self.changed[ranking.applied..] {
             if let Some(info) = nodes.get(&self.ids[*index]) {
-                ranking.correct(info, *index);
+                ranking.update(info, *index);
             }
         }
-        ranking.seen = self.changed.len();
+        ranking.applied = self.changed.len();
         ranking
     }
 
     /// Keeps it for the next group that asks the same. The one that was not asked for the longest time goes.
-    pub(crate) fn give_back(&mut self, profile: Profile, ranking: Ranking) {
-        if self.kept.len() == KEPT {
-            self.kept.remove(0);
+    pub(crate) fn put_back(&mut self, profile: Profile, ranking: Ranking) {
+        if self.cached.len() == MAX_CACHED_RANKINGS {
+            self.cached.remove(0);
         }
-        self.kept.push((profile, ranking));
+        self.cached.push((profile, ranking));
     }
 }

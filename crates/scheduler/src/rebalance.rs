@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::cluster::ClusterView;
 use crate::group::Group;
-use crate::preference::values;
+use crate::preference::label_path;
 use crate::search::Search;
 
 /// A task that is better off elsewhere.
@@ -51,33 +51,34 @@ pub fn rebalance(
     limits: Limits,
 ) -> Vec<Move> {
     let mut moves: Vec<Move> = Vec::new();
-    let mut open: Vec<&Group<'_>> = groups.iter().collect();
-    while moves.len() < limits.moves && !open.is_empty() {
+    let mut pending: Vec<&Group<'_>> = groups.iter().collect();
+    while moves.len() < limits.moves && !pending.is_empty() {
         let mut find =
-            |group: &Group<'_>| best(cluster, group, now_ns, limits.slack.max(2), &moves);
-        let found: Vec<_> = open.iter().filter_map(|group| Some((*group, find(group)?))).collect();
-        let gain = |one: &Move| one.counts.0 - one.counts.1;
+            |group: &Group<'_>| best_move(cluster, group, now_ns, limits.slack.max(2), &moves);
+        let proposals: Vec<_> =
+            pending.iter().filter_map(|group| Some((*group, find(group)?))).collect();
+        let gain = |task_move: &Move| task_move.counts.0 - task_move.counts.1;
         // The first of equals, so that the answer is always the same.
-        let first = found.iter().min_by_key(|(_, m)| (m.fixes, std::cmp::Reverse(gain(m))));
-        let Some((group, one)) = first else { break };
-        carry_out(cluster, group, one, now_ns);
-        moves.push(one.clone());
+        let first = proposals.iter().min_by_key(|(_, m)| (m.fixes, std::cmp::Reverse(gain(m))));
+        let Some((group, task_move)) = first else { break };
+        apply_move(cluster, group, task_move, now_ns);
+        moves.push(task_move.clone());
         // Moves of others never help those that are even in themselves, save where all tasks count.
-        open = found.into_iter().map(|(group, _)| group).collect();
+        pending = proposals.into_iter().map(|(group, _)| group).collect();
     }
     moves
 }
 
-fn carry_out(cluster: &mut ClusterView, group: &Group<'_>, one: &Move, now_ns: i64) {
+fn apply_move(cluster: &mut ClusterView, group: &Group<'_>, task_move: &Move, now_ns: i64) {
     let search = Search::new(cluster, group, now_ns);
-    cluster.remove_task(&one.from, &one.task_id);
-    if let Some(info) = cluster.info_mut(&one.to) {
-        info.take(&one.task_id, &search.needs.demand);
+    cluster.remove_task(&task_move.from, &task_move.task_id);
+    if let Some(info) = cluster.info_mut(&task_move.to) {
+        info.reserve(&task_move.task_id, &search.needs.demand);
     }
 }
 
 /// The most useful move of a task of the group, if any is.
-fn best(
+fn best_move(
     cluster: &mut ClusterView,
     group: &Group<'_>,
     now_ns: i64,
@@ -89,20 +90,20 @@ fn best(
     if search.binpack() {
         return None;
     }
-    let loads = Loads::of(cluster, &search);
+    let loads = Loads::new(cluster, &search);
     let (task, from) = group
         .tasks
         .iter()
         .filter_map(|task| Some((task.task_id, task.node_id?)))
         .filter(|(task_id, _)| moved.iter().all(|m| m.task_id != *task_id))
         .filter(|(_, node_id)| cluster.node(node_id).is_some())
-        .max_by_key(|(task_id, node_id)| (loads.of_node(node_id), std::cmp::Reverse(*task_id)))?;
+        .max_by_key(|(task_id, node_id)| (loads.for_node(node_id), std::cmp::Reverse(*task_id)))?;
     let info = cluster.info_mut(from)?;
-    let held = info.release(task)?;
-    let chosen = search.choices(cluster, 1).pop();
+    let placed = info.release(task)?;
+    let chosen = search.ranked_nodes(cluster, 1).pop();
     let to = chosen.and_then(|index| cluster.nodes.keys().nth(index)).map(|id| id.to_string());
     if let Some(info) = cluster.info_mut(from) {
-        info.hold(task, held);
+        info.insert_task(task, placed);
     }
     let to = to.filter(|to| to != from)?;
     let avoided = cluster.node(&to).is_some_and(|info| search.recent_failures(info) > 0);
@@ -117,50 +118,51 @@ struct Loads {
 }
 
 impl Loads {
-    fn of(cluster: &ClusterView, search: &Search<'_>) -> Loads {
+    fn new(cluster: &ClusterView, search: &Search<'_>) -> Loads {
         let mut branches: BTreeMap<Vec<String>, usize> = BTreeMap::new();
         let paths: Vec<Vec<String>> = cluster
             .nodes
             .values()
             .map(|info| {
-                let path = values(&info.node, search.preferences());
+                let path = label_path(&info.node, search.preferences());
                 path.into_iter().map(str::to_owned).collect()
             })
             .collect();
-        let of_service =
-            |id: &str| cluster.node(id).map_or(0, |i| i.active_of(search.group.service_id));
+        let service_tasks = |id: &str| {
+            cluster.node(id).map_or(0, |i| i.active_for_service(search.group.service_id))
+        };
         for (id, path) in cluster.nodes.keys().zip(&paths) {
             for depth in 1..=path.len() {
-                *branches.entry(path[..depth].to_vec()).or_default() += of_service(id);
+                *branches.entry(path[..depth].to_vec()).or_default() += service_tasks(id);
             }
         }
         let load = |(id, path): (&std::sync::Arc<str>, Vec<String>)| {
             let branch = |depth: usize| branches.get(&path[..depth]).copied().unwrap_or(0);
             let mut counts: Vec<usize> = (1..=path.len()).map(branch).collect();
-            counts.extend([of_service(id), cluster.node(id).map_or(0, |info| info.active())]);
+            counts.extend([service_tasks(id), cluster.node(id).map_or(0, |info| info.active())]);
             (id.to_string(), (path, counts))
         };
         Loads { nodes: cluster.nodes.keys().zip(paths).map(load).collect() }
     }
 
-    fn of_node(&self, id: &str) -> Option<&[usize]> {
+    fn for_node(&self, id: &str) -> Option<&[usize]> {
         self.nodes.get(id).map(|(_, counts)| counts.as_slice())
     }
 
     /// What is more even after one task has gone from one node to the other; `None` if nothing is, or something more
     /// important is less even.
     fn gain(&self, from: &str, to: &str, slack: usize) -> Option<(Imbalance, (usize, usize))> {
-        let ((path, had), (other, has)) = (self.nodes.get(from)?, self.nodes.get(to)?);
-        for (level, (had, has)) in had.iter().zip(has).enumerate() {
-            let (fixes, least) = match level {
+        let ((path, source), (other, target)) = (self.nodes.get(from)?, self.nodes.get(to)?);
+        for (level, (source, target)) in source.iter().zip(target).enumerate() {
+            let (fixes, threshold) = match level {
                 // One branch: what is in it stays in it.
                 _ if level < path.len() && path[..=level] == other[..=level] => continue,
                 _ if level < path.len() => (Imbalance::Branches, 2),
                 _ if level == path.len() => (Imbalance::Service, 2),
                 _ => (Imbalance::Nodes, slack),
             };
-            match had.checked_sub(*has) {
-                Some(more) if more >= least => return Some((fixes, (*had, *has))),
+            match source.checked_sub(*target) {
+                Some(excess) if excess >= threshold => return Some((fixes, (*source, *target))),
                 // The two only change places; what is less important decides.
                 Some(1) if fixes != Imbalance::Nodes => {}
                 _ => return None,

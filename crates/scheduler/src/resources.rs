@@ -18,7 +18,7 @@ struct Amounts {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeResources {
     total: Amounts,
-    taken: Amounts,
+    reserved: Amounts,
     /// Names of the pieces, for kinds that have names.
     names: BTreeMap<String, Vec<String>>,
     /// Kind and name of the pieces that tasks have, and how many have each: two, while one waits for the other to stop.
@@ -28,8 +28,8 @@ pub struct NodeResources {
 /// The resource that a node has too little of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage<'a> {
-    pub(crate) of: ResourceKind<'a>,
-    pub(crate) wanted: i64,
+    pub(crate) kind: ResourceKind<'a>,
+    pub(crate) requested: i64,
     pub(crate) free: i64,
     pub(crate) total: i64,
 }
@@ -47,22 +47,23 @@ pub(crate) enum ResourceKind<'a> {
 
 impl NodeResources {
     /// The resources of a node without tasks.
-    pub fn of(resources: &Resources) -> NodeResources {
+    pub fn new(resources: &Resources) -> NodeResources {
         let mut free = NodeResources::default();
         free.set_total(Some(resources));
         free
     }
 
     /// Takes what a task asks for and has by name. False if it does not fit, or the node has those names no more.
-    pub fn take(&mut self, task: &Task) -> bool {
-        let demand = Demand::of(task);
-        let there = |claim: &GenericResource| {
+    pub fn try_reserve(&mut self, task: &Task) -> bool {
+        let demand = Demand::from_task(task);
+        let exists = |claim: &GenericResource| {
             let names = self.names.get(&claim.kind);
             claim.names.iter().all(|name| names.is_some_and(|names| names.contains(name)))
         };
-        let fits = task.claimed.iter().all(there) && self.lacks(&demand).next().is_none();
+        let fits = task.assigned_generic_resources.iter().all(exists)
+            && self.shortages(&demand).next().is_none();
         if fits {
-            self.count(&demand, &task.claimed, 1);
+            self.update_reserved(&demand, &task.assigned_generic_resources, 1);
         }
         fits
     }
@@ -81,7 +82,7 @@ impl NodeResources {
 
     /// What exactly a task gets of the countable kinds that it asks for: names where they have names.
     pub(crate) fn claim(&self, demand: &Demand) -> Vec<GenericResource> {
-        let asked = demand.generic.iter().filter(|(_, count)| *count > 0);
+        let requested = demand.generic.iter().filter(|(_, count)| *count > 0);
         let claim = |(kind, count): &(String, i64)| {
             let (kind, count) = (kind.clone(), *count);
             let Some(names) = self.names.get(&kind) else {
@@ -92,55 +93,65 @@ impl NodeResources {
             let names = free.take(usize::try_from(count).unwrap_or(0)).cloned().collect();
             GenericResource { kind, count: 0, names }
         };
-        asked.map(claim).collect()
+        requested.map(claim).collect()
     }
 
     /// The share of CPUs or memory that is taken, whichever is more, in thousandths.
-    pub(crate) fn fullness(&self) -> i64 {
-        let share =
-            |taken: i64, total: i64| i128::from(taken.max(0)) * 1000 / i128::from(total.max(1));
-        let cpus = share(self.taken.nano_cpus, self.total.nano_cpus);
-        let memory = share(self.taken.memory_bytes, self.total.memory_bytes);
+    pub(crate) fn utilization(&self) -> i64 {
+        let share = |reserved: i64, total: i64| {
+            i128::from(reserved.max(0)) * 1000 / i128::from(total.max(1))
+        };
+        let cpus = share(self.reserved.nano_cpus, self.total.nano_cpus);
+        let memory = share(self.reserved.memory_bytes, self.total.memory_bytes);
         i64::try_from(cpus.max(memory)).unwrap_or(i64::MAX)
     }
 
     /// Takes what a task asks for, and has by name (`sign` 1), or gives it back (-1).
-    pub(crate) fn count(&mut self, demand: &Demand, claims: &[GenericResource], sign: i64) {
-        self.taken.nano_cpus += sign * demand.nano_cpus;
-        self.taken.memory_bytes += sign * demand.memory_bytes;
+    pub(crate) fn update_reserved(
+        &mut self,
+        demand: &Demand,
+        claims: &[GenericResource],
+        sign: i64,
+    ) {
+        self.reserved.nano_cpus += sign * demand.nano_cpus;
+        self.reserved.memory_bytes += sign * demand.memory_bytes;
         for (kind, count) in &demand.generic {
-            let taken = self.taken.generic.entry(kind.clone()).or_default();
-            *taken += sign * count;
-            if *taken == 0 {
-                self.taken.generic.remove(kind);
+            let reserved = self.reserved.generic.entry(kind.clone()).or_default();
+            *reserved += sign * count;
+            if *reserved == 0 {
+                self.reserved.generic.remove(kind);
             }
         }
         for claim in claims {
             for name in &claim.names {
-                let piece = (claim.kind.clone(), name.clone());
-                let holders = self.claimed.entry(piece.clone()).or_default();
+                let key = (claim.kind.clone(), name.clone());
+                let holders = self.claimed.entry(key.clone()).or_default();
                 *holders = holders.saturating_add_signed(if sign > 0 { 1 } else { -1 });
                 if *holders == 0 {
-                    self.claimed.remove(&piece);
+                    self.claimed.remove(&key);
                 }
             }
         }
     }
 
     /// What is too little for the task; nothing if it fits. What it does not ask for does not matter.
-    pub(crate) fn lacks<'a>(&'a self, demand: &'a Demand) -> impl Iterator<Item = Shortage<'a>> {
-        let (total, taken) = (&self.total, &self.taken);
-        let of = |amounts: &Amounts, kind: &str| amounts.generic.get(kind).copied().unwrap_or(0);
+    pub(crate) fn shortages<'a>(
+        &'a self,
+        demand: &'a Demand,
+    ) -> impl Iterator<Item = Shortage<'a>> {
+        let (total, reserved) = (&self.total, &self.reserved);
+        let amount =
+            |amounts: &Amounts, kind: &str| amounts.generic.get(kind).copied().unwrap_or(0);
         let first = [
-            (ResourceKind::Cpus, demand.nano_cpus, total.nano_cpus, taken.nano_cpus),
-            (ResourceKind::Memory, demand.memory_bytes, total.memory_bytes, taken.memory_bytes),
+            (ResourceKind::Cpus, demand.nano_cpus, total.nano_cpus, reserved.nano_cpus),
+            (ResourceKind::Memory, demand.memory_bytes, total.memory_bytes, reserved.memory_bytes),
         ];
-        let generic = demand.generic.iter().map(move |(kind, wanted)| {
-            (ResourceKind::Generic(kind), *wanted, of(total, kind), of(taken, kind))
+        let generic = demand.generic.iter().map(move |(kind, requested)| {
+            (ResourceKind::Generic(kind), *requested, amount(total, kind), amount(reserved, kind))
         });
-        first.into_iter().chain(generic).filter_map(|(of, wanted, total, taken)| {
-            let free = total.saturating_sub(taken);
-            (wanted > 0 && wanted > free).then_some(Shortage { of, wanted, free, total })
+        first.into_iter().chain(generic).filter_map(|(kind, requested, total, reserved)| {
+            let free = total.saturating_sub(reserved);
+            (requested > 0 && requested > free).then_some(Shortage { kind, requested, free, total })
         })
     }
 }

@@ -7,7 +7,7 @@ use swarm_api::{PlacementPreference, PlacementStrategy};
 
 use crate::cluster::ClusterView;
 use crate::demand::Demand;
-use crate::filter::{Filter, Needs};
+use crate::filter::{Filter, Requirements};
 use crate::group::Group;
 use crate::node::NodeInfo;
 use crate::ranking::{BaseRank, Profile, Ranking};
@@ -16,7 +16,7 @@ use crate::spread::{Branch, Nodes, Rank};
 /// What the group needs of a node, and how nodes are ranked for it.
 pub(crate) struct Search<'g> {
     pub(crate) group: &'g Group<'g>,
-    pub(crate) needs: Needs,
+    pub(crate) needs: Requirements,
     now_ns: i64,
     /// The fullest node is best.
     binpack: bool,
@@ -28,7 +28,7 @@ impl<'g> Search<'g> {
         // Where nothing is reserved, nothing is ever full: one node would get all.
         let reserves = demand.nano_cpus > 0 || demand.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && reserves;
-        let needs = Needs::new(demand, group.spec, &group.network_drivers);
+        let needs = Requirements::new(demand, group.spec, &group.network_drivers);
         Search { group, needs, now_ns, binpack }
     }
 
@@ -47,9 +47,15 @@ impl<'g> Search<'g> {
         if Filter::BY_TASKS.into_iter().any(|filter| self.needs.fails(filter, info)) {
             return None;
         }
-        let BaseRank { emptiness, total, index } = BaseRank::of(info, index, self.binpack);
-        let of_service = info.active_of(self.group.service_id);
-        Some(Rank { failures: self.recent_failures(info), emptiness, of_service, total, index })
+        let BaseRank { binpack_score, total, index } = BaseRank::new(info, index, self.binpack);
+        let service_tasks = info.active_for_service(self.group.service_id);
+        Some(Rank {
+            failures: self.recent_failures(info),
+            binpack_score,
+            service_tasks,
+            total,
+            index,
+        })
     }
 
     /// The requirements that depend on the node alone.
@@ -71,18 +77,18 @@ impl<'g> Search<'g> {
         // Between the nodes of one leaf, what the leaf has does not matter.
         if tasks.len() > 1 {
             for (index, info) in cluster.nodes.values().enumerate() {
-                tasks[ranking.leaf_of(index)] += info.active_of(self.group.service_id);
+                tasks[ranking.leaf_of(index)] += info.active_for_service(self.group.service_id);
             }
         }
-        Branch::of(ranking, &tasks)
+        Branch::new(ranking, &tasks)
     }
 
     /// Indices of the nodes that take the next task, the best first. Nothing is placed.
-    pub(crate) fn choices(&self, cluster: &ClusterView, most: usize) -> Vec<usize> {
+    pub(crate) fn ranked_nodes(&self, cluster: &ClusterView, limit: usize) -> Vec<usize> {
         let ranking = Ranking::new(cluster.nodes.values(), &self.needs, &self.profile());
         let mut tree = self.tree(cluster, &ranking);
         let mut preview = Preview { search: self, infos: cluster.nodes.values().collect() };
-        std::iter::from_fn(|| tree.assign(&mut preview)).take(most).collect()
+        std::iter::from_fn(|| tree.assign(&mut preview)).take(limit).collect()
     }
 
     pub(crate) fn preferences(&self) -> &'g [PlacementPreference] {
@@ -101,7 +107,7 @@ impl Nodes for Preview<'_> {
         self.search.rank(self.infos[index], index)
     }
 
-    fn take(&mut self, _: usize) -> Option<Rank> {
+    fn assign(&mut self, _: usize) -> Option<Rank> {
         None
     }
 }

@@ -13,8 +13,8 @@ use crate::ranking::{BaseRank, Leaf, Ranking};
 pub(crate) struct Rank {
     pub(crate) failures: usize,
     /// The smaller, the fuller; 0 for all where tasks are spread.
-    pub(crate) emptiness: i64,
-    pub(crate) of_service: usize,
+    pub(crate) binpack_score: i64,
+    pub(crate) service_tasks: usize,
     pub(crate) total: usize,
     pub(crate) index: usize,
 }
@@ -25,7 +25,7 @@ pub(crate) trait Nodes {
     fn rank(&self, index: usize) -> Option<Rank>;
 
     /// The node gets the task. Returns its new rank, if it can take another.
-    fn take(&mut self, index: usize) -> Option<Rank>;
+    fn assign(&mut self, index: usize) -> Option<Rank>;
 }
 
 /// A branch, or a leaf where there are no more preferences.
@@ -39,7 +39,7 @@ pub(crate) struct Branch<'r> {
 
 impl<'r> Branch<'r> {
     /// The tree over all nodes. `tasks` says how many tasks the service has in each leaf, also on nodes that take no more.
-    pub(crate) fn of(ranking: &'r Ranking, tasks: &[usize]) -> Branch<'r> {
+    pub(crate) fn new(ranking: &'r Ranking, tasks: &[usize]) -> Branch<'r> {
         let mut tree = Branch::default();
         for (leaf, tasks) in ranking.leaves.iter().zip(tasks) {
             tree.add(&leaf.path, *tasks, leaf);
@@ -51,7 +51,7 @@ impl<'r> Branch<'r> {
         self.tasks += tasks;
         match path.split_first() {
             Some((value, rest)) => self.children.entry(value).or_default().add(rest, tasks, leaf),
-            None => self.queue = Some(Queue::of(leaf)),
+            None => self.queue = Some(Queue::new(leaf)),
         }
     }
 
@@ -70,8 +70,8 @@ impl<'r> Branch<'r> {
 
     fn assign_below(&mut self, nodes: &mut impl Nodes) -> Option<usize> {
         loop {
-            let open = self.children.values_mut().filter(|child| !child.full);
-            let child = open.min_by_key(|child| child.tasks)?;
+            let available = self.children.values_mut().filter(|child| !child.full);
+            let child = available.min_by_key(|child| child.tasks)?;
             if let Some(index) = child.assign(nodes) {
                 return Some(index);
             }
@@ -82,33 +82,33 @@ impl<'r> Branch<'r> {
 /// The nodes of a leaf. What the service has to do with a node can only make it worse than its base rank, so
 /// only those in front are asked.
 struct Queue<'r> {
-    unasked: Peekable<btree_set::Iter<'r, BaseRank>>,
-    asked: BinaryHeap<Reverse<Rank>>,
+    unranked: Peekable<btree_set::Iter<'r, BaseRank>>,
+    ranked: BinaryHeap<Reverse<Rank>>,
 }
 
 impl<'r> Queue<'r> {
-    fn of(leaf: &'r Leaf) -> Queue<'r> {
-        Queue { unasked: leaf.order.iter().peekable(), asked: BinaryHeap::new() }
+    fn new(leaf: &'r Leaf) -> Queue<'r> {
+        Queue { unranked: leaf.order.iter().peekable(), ranked: BinaryHeap::new() }
     }
 
     fn assign(&mut self, nodes: &mut impl Nodes) -> Option<usize> {
-        while let Some(next) = self.unasked.peek() {
-            if self.asked.peek().is_some_and(|Reverse(best)| *best < Rank::at_best(next)) {
+        while let Some(next) = self.unranked.peek() {
+            if self.ranked.peek().is_some_and(|Reverse(best)| *best < Rank::lower_bound(next)) {
                 break;
             }
-            self.asked.extend(nodes.rank(next.index).map(Reverse));
-            self.unasked.next();
+            self.ranked.extend(nodes.rank(next.index).map(Reverse));
+            self.unranked.next();
         }
-        let Reverse(best) = self.asked.pop()?;
-        self.asked.extend(nodes.take(best.index).map(Reverse));
+        let Reverse(best) = self.ranked.pop()?;
+        self.ranked.extend(nodes.assign(best.index).map(Reverse));
         Some(best.index)
     }
 }
 
 impl Rank {
     /// The rank of a node where the service has nothing and never failed.
-    fn at_best(base: &BaseRank) -> Rank {
-        let BaseRank { emptiness, total, index } = *base;
-        Rank { failures: 0, emptiness, of_service: 0, total, index }
+    fn lower_bound(base: &BaseRank) -> Rank {
+        let BaseRank { binpack_score, total, index } = *base;
+        Rank { failures: 0, binpack_score, service_tasks: 0, total, index }
     }
 }

@@ -1,21 +1,21 @@
 //! Builds with BuildKit's protocol, by the plugins of Docker's command as others build them.
 
-use support::{REGISTRY, Registry, eventually, program};
+use support::{REGISTRY, Registry, eventually, find_tool};
 
 use super::Docker;
 
 /// Docker's command with its plugins.
 pub(super) fn start() -> Option<Docker> {
-    let plugin = program("cli-plugins/docker-buildx")?;
+    let plugin = find_tool("cli-plugins/docker-buildx")?;
     let docker = Docker { buildkit: "1", ..Docker::start()? };
-    let folder = plugin.parent().expect("plugins are in a folder").display().to_string();
-    let config = format!("{{\"cliPluginsExtraDirs\":[{folder:?}]}}");
+    let dir = plugin.parent().expect("plugins are in a folder").display().to_string();
+    let config = format!("{{\"cliPluginsExtraDirs\":[{dir:?}]}}");
     docker.write(&[(".docker/config.json", &config)]);
     Some(docker)
 }
 
 #[test]
-fn stages_secrets_and_logs_work_and_only_changed_files_are_sent_again() {
+fn supports_stages_secrets_logs_and_incremental_context() {
     let Some(docker) = start() else { return };
     let dockerfile = "# syntax=docker/dockerfile:1\n\
         FROM busybox AS build\n\
@@ -63,7 +63,7 @@ fn stages_secrets_and_logs_work_and_only_changed_files_are_sent_again() {
 }
 
 #[test]
-fn a_build_and_a_prune_are_audited_once() {
+fn build_and_prune_are_audited_once() {
     let Some(docker) = start() else { return };
     docker.cluster.ctl("m1", &["init"]).ok();
     docker.write(&[("app/Dockerfile", "FROM busybox\nLABEL a=b\n")]);
@@ -82,7 +82,7 @@ fn a_build_and_a_prune_are_audited_once() {
 }
 
 #[test]
-fn results_go_to_folders_archives_and_registries() {
+fn exports_to_directories_archives_and_registries() {
     let Some(docker) = start() else { return };
     let dockerfile = "FROM busybox AS build\n\
         RUN mkdir -p /out/deep && echo made > /out/deep/file && ln -s deep/file /out/link\n\
@@ -100,7 +100,7 @@ fn results_go_to_folders_archives_and_registries() {
 }
 
 #[test]
-fn images_for_several_platforms_are_built_at_once_and_written_where_they_are_wanted() {
+fn builds_and_exports_multi_platform_images() {
     let Some(docker) = start() else { return };
     let dockerfile = "FROM scratch AS files\nCOPY Dockerfile /\n\
         FROM scratch\nARG TARGETARCH\nCOPY --from=files Dockerfile /$TARGETARCH\n";
@@ -128,9 +128,9 @@ fn images_for_several_platforms_are_built_at_once_and_written_where_they_are_wan
 }
 
 #[test]
-fn errors_show_the_line_and_what_is_not_built_is_refused() {
+fn reports_error_lines_and_rejects_unsupported_options() {
     let Some(docker) = start() else { return };
-    for (dockerfile, flags, why) in [
+    for (dockerfile, flags, reason) in [
         ("FROM busybox\nRUN echo a; exit 3\n", "", "exit code: 3"),
         ("FROM busybox\nRUN echo a; exit 3\n", "", "   2 | >>> RUN echo a"),
         ("FROM busybox\nRUNN x\n", "", "unknown instruction: RUNN"),
@@ -146,8 +146,8 @@ fn errors_show_the_line_and_what_is_not_built_is_refused() {
         ),
     ] {
         docker.write(&[("app/Dockerfile", dockerfile)]);
-        let refused = docker.run(&format!("docker build {flags} -t app app 2>&1 || true")).ok();
-        assert!(refused.contains(why), "{dockerfile}: {refused}");
+        let output = docker.run(&format!("docker build {flags} -t app app 2>&1 || true")).ok();
+        assert!(output.contains(reason), "{dockerfile}: {output}");
     }
     assert_eq!(docker.run("docker ps -aq; docker images -q app").ok(), "");
     docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo begun; sleep 1000\n")]);
@@ -156,12 +156,12 @@ fn errors_show_the_line_and_what_is_not_built_is_refused() {
     assert_ne!(docker.run(line).ok(), "");
     eventually("the container is gone", || match docker.run("docker ps -aq").ok() {
         none if none.is_empty() => Ok(()),
-        left => Err(left),
+        remaining => Err(remaining),
     });
 }
 
 #[test]
-fn contexts_have_names_and_may_be_results_of_other_builds() {
+fn named_contexts_can_reference_other_builds() {
     let Some(docker) = start() else { return };
     let dockerfile = "FROM base\nCOPY --from=files more /more\nCMD cat /own /more\n";
     let file = "target \"base\" {\n  context = \"base\"\n}\n\
@@ -182,7 +182,7 @@ fn contexts_have_names_and_may_be_results_of_other_builds() {
 }
 
 #[test]
-fn compose_builds_services_of_one_folder() {
+fn compose_builds_services_sharing_one_context() {
     let Some(docker) = start() else { return };
     let project = "services:\n  \
         one:\n    image: one\n    build: { context: app, args: { WORD: first } }\n  \
@@ -196,8 +196,8 @@ fn compose_builds_services_of_one_folder() {
 }
 
 #[test]
-fn commands_use_the_client_s_ssh_agent() {
-    let (Some(docker), Some(add)) = (start(), program("ssh-add")) else { return };
+fn run_steps_use_client_ssh_agent() {
+    let (Some(docker), Some(add)) = (start(), find_tool("ssh-add")) else { return };
     let dockerfile = "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -l && env\n";
     docker.write(&[("app/Dockerfile", dockerfile), ("app/root/note", "")]);
     let line = format!(
@@ -207,10 +207,10 @@ fn commands_use_the_client_s_ssh_agent() {
          kill $SSH_AGENT_PID",
         add.display()
     );
-    let told = docker.run(&line).ok();
-    assert!(told.contains("(ED25519)"), "{told}");
-    let refused = docker.run("docker build --no-cache app 2>&1 || true").ok();
-    assert!(refused.contains("exit code: 2"), "{refused}");
+    let output = docker.run(&line).ok();
+    assert!(output.contains("(ED25519)"), "{output}");
+    let failure = docker.run("docker build --no-cache app 2>&1 || true").ok();
+    assert!(failure.contains("exit code: 2"), "{failure}");
 }
 
 #[test]
@@ -223,14 +223,14 @@ fn git_repositories_are_added_and_built() {
     let commit = "cd source && git init -q && git add -A && \
                   git -c user.name=me -c user.email=me@example.com commit -qm first && git tag v1";
     docker.run(commit).ok();
-    let folder = docker.folder.path().display();
+    let dir = docker.dir.path().display();
     let serve = format!(
-        "git daemon --detach --export-all --listen=127.0.0.1 --pid-file={folder}/pid \
-         --base-path={folder} {folder}"
+        "git daemon --detach --export-all --listen=127.0.0.1 --pid-file={dir}/pid \
+         --base-path={dir} {dir}"
     );
     docker.cluster.on_host("m1", &serve).ok();
     let built = docker.run("docker build -t app git://127.0.0.1/source#v1:app 2>&1");
-    docker.cluster.on_host("m1", &format!("kill $(cat {folder}/pid)")).ok();
+    docker.cluster.on_host("m1", &format!("kill $(cat {dir}/pid)")).ok();
     built.ok();
     assert_eq!(docker.run("docker run --rm app cat /more/file").ok(), "kept");
 }

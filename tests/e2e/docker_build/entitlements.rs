@@ -11,7 +11,7 @@ fn dockerfile(docker: &Docker, prefix: &str) -> String {
 }
 
 #[test]
-fn the_host_network_needs_an_entitlement_in_the_classic_api_swarmctl_and_compose() {
+fn host_network_requires_entitlement_in_classic_builds() {
     let Some(docker) = Docker::start() else { return };
     let stack = "services: {web: {image: web, build: {context: app, no_cache: true, KEY}}}";
     docker.write(&[
@@ -21,7 +21,7 @@ fn the_host_network_needs_an_entitlement_in_the_classic_api_swarmctl_and_compose
         ("granted.yaml", &stack.replace("KEY", "entitlements: [network.host]")),
     ]);
     let ctl = |line: &str| {
-        let line = format!("cd {} && swarmctl {line}", docker.folder.path().display());
+        let line = format!("cd {} && swarmctl {line}", docker.dir.path().display());
         docker.cluster.shell("m1", &line)
     };
     let assert_denied = |outcome: support::Outcome| {
@@ -35,14 +35,14 @@ fn the_host_network_needs_an_entitlement_in_the_classic_api_swarmctl_and_compose
     assert_denied(ctl("build app"));
     assert_denied(ctl("build --network none app"));
     ctl("build --no-cache --allow network.host app").ok();
-    assert!(ctl("build --allow security.insecure app").refused().contains("not supported"));
+    assert!(ctl("build --allow security.insecure app").failure().contains("not supported"));
     ctl(&format!("init --advertise-addr {}", docker.cluster.address("m1"))).ok();
     assert_denied(ctl("stack deploy -d -c denied.yaml shop"));
     ctl("stack deploy -d -c granted.yaml shop").ok();
 }
 
 #[test]
-fn the_host_network_needs_an_entitlement_in_buildkit() {
+fn host_network_requires_entitlement_in_buildkit() {
     let Some(docker) = buildkit::start() else { return };
     docker.write(&[("app/Dockerfile", &dockerfile(&docker, ""))]);
     let denied = docker.run("docker build app");

@@ -4,29 +4,29 @@ use serde_json::{Value, json};
 use support::docker::Docker;
 use support::eventually;
 
-use super::Outside;
+use super::RemoteUser;
 
 /// Returns one line for each audited call: user, action, object, node and outcome.
-fn events(outside: &Outside) -> Vec<String> {
-    let listed = outside.cluster.ctl("m1", &["audit", "--format", "json"]).ok();
+fn events(remote: &RemoteUser) -> Vec<String> {
+    let output = remote.cluster.ctl("m1", &["audit", "--format", "json"]).ok();
     let expand = |line: &str| {
         let event: Value = serde_json::from_str(line).expect("each line is an event");
         let fields = ["User", "Action", "Object", "Node", "Outcome"];
         let line = fields.map(|field| event[field].as_str().expect("a string")).join("|");
         (0..event["Times"].as_u64().expect("a count")).map(move |_| line.clone())
     };
-    listed.lines().flat_map(expand).collect()
+    output.lines().flat_map(expand).collect()
 }
 
 #[test]
-fn every_mutating_call_is_audited_once_with_its_object_and_node() {
-    let outside = Outside::new(1, 1);
-    let cluster = &outside.cluster;
-    outside.invite("admin", "--role admin");
-    outside.invite("ops", "--role operator --stack shop");
-    outside.wait_served("admin");
-    outside.wait_served("ops");
-    cluster.sleepers("web", "--constraint node.hostname==w1");
+fn audits_every_mutating_call_once() {
+    let remote = RemoteUser::new(1, 1);
+    let cluster = &remote.cluster;
+    remote.add_client("admin", "--role admin");
+    remote.add_client("ops", "--role operator --stack shop");
+    remote.wait_authorized("admin");
+    remote.wait_authorized("ops");
+    cluster.create_idle("web", "--constraint node.hostname==w1");
     cluster.wait_running("m1", "web", 1);
     let task = cluster.shell("w1", "swarmctl container ls --format {{.Names}}").ok();
 
@@ -39,13 +39,13 @@ fn every_mutating_call_is_audited_once_with_its_object_and_node() {
         "network create overlay1",
         "exec web true",
     ] {
-        outside.ctl("admin", line).ok();
+        remote.ctl("admin", line).ok();
     }
-    outside.ctl("ops", "volume create v2").refused();
+    remote.ctl("ops", "volume create v2").failure();
     cluster.load_busybox("w1");
     // Local, on a worker and a manager. Some of these routes call a gRPC service.
     let docker = |node: &str, path: &str, body: Value| {
-        Docker::at(&cluster.docker_socket(node)).post(path, &body).expect("the daemon responds");
+        Docker::new(&cluster.docker_socket(node)).post(path, &body).expect("the daemon responds");
     };
     docker("w1", "/volumes/create", json!({"Name": "v3"}));
     docker("w1", "/networks/create", json!({"Name": "bridge1"}));
@@ -53,8 +53,8 @@ fn every_mutating_call_is_audited_once_with_its_object_and_node() {
     docker("w1", "/containers/create?name=c1", json!({"Image": "busybox", "Cmd": ["true"]}));
     docker("w1", "/containers/missing/stop", json!({}));
     cluster.shell("w1", "swarmctl container rm c1").ok();
-    std::fs::write(outside.home.path().join("Dockerfile"), "FROM busybox\nRUN false\n").unwrap();
-    assert_ne!(outside.ctl("admin", "build -t broken:1 .").code, Some(0));
+    std::fs::write(remote.home.path().join("Dockerfile"), "FROM busybox\nRUN false\n").unwrap();
+    assert_ne!(remote.ctl("admin", "build -t broken:1 .").code, Some(0));
     cluster.ctl("w1", &["leave"]).ok();
 
     let expected = [
@@ -77,13 +77,13 @@ fn every_mutating_call_is_audited_once_with_its_object_and_node() {
         "admin|build_image|image broken:1|m1|500",
         "root@w1|leave|node w1|w1|unknown",
     ];
-    assert_recorded_once(&outside, &expected);
+    assert_recorded_once(&remote, &expected);
 }
 
 /// Waits for the `expected` events, and checks that their actions occur no more often.
-fn assert_recorded_once(outside: &Outside, expected: &[&str]) {
+fn assert_recorded_once(remote: &RemoteUser, expected: &[&str]) {
     let events = eventually("all events are recorded", || {
-        let events = events(outside);
+        let events = events(remote);
         let missing = expected.iter().find(|line| !events.iter().any(|event| event == *line));
         missing.map_or(Ok(events.clone()), |line| Err(format!("{line} is not in {events:#?}")))
     });
@@ -91,7 +91,7 @@ fn assert_recorded_once(outside: &Outside, expected: &[&str]) {
     let action = |line: &str| line.split('|').nth(1).map(str::to_owned);
     for line in expected {
         let recorded = events.iter().filter(|event| action(event) == action(line)).count();
-        let made = expected.iter().filter(|other| action(other) == action(line)).count();
-        assert_eq!(recorded, made, "{line} in {events:#?}");
+        let expected_count = expected.iter().filter(|other| action(other) == action(line)).count();
+        assert_eq!(recorded, expected_count, "{line} in {events:#?}");
     }
 }

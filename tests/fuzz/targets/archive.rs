@@ -16,8 +16,9 @@ fuzz_target!(|input: &[u8]| {
         let loaded = store.load(archive).await?;
         for image in &loaded {
             let saved = store.save(slice::from_ref(&image.digest), Vec::new()).await;
-            let again = store.load(Cursor::new(saved.expect("what was loaded can be saved"))).await;
-            assert_eq!(again.expect("what was saved can be loaded")[0].digest, image.digest);
+            let reloaded =
+                store.load(Cursor::new(saved.expect("what was loaded can be saved"))).await;
+            assert_eq!(reloaded.expect("what was saved can be loaded")[0].digest, image.digest);
         }
         for image in loaded {
             let image = store.get(&image.digest).await.expect("what was loaded is there");

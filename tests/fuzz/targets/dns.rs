@@ -14,13 +14,13 @@ use swarm_dns::answer::{Decision, Transport, answer, refusal};
 use swarm_dns::{Cache, Zone};
 
 /// Bytes of the largest reply by UDP.
-const DATAGRAM: usize = 1232;
+const MAX_UDP_SIZE: usize = 1232;
 
 static ZONES: LazyLock<Vec<Arc<Zone>>> = LazyLock::new(|| {
     let mut zone = Zone::new("Shop_Front");
     for n in 1..=100 {
         zone.insert("tasks.web", IpAddr::from([10, 0, 1, n]));
-        zone.insert_server("_http._tcp.web", &format!("web.{n}.{}", "a".repeat(25)), 80);
+        zone.insert_srv("_http._tcp.web", &format!("web.{n}.{}", "a".repeat(25)), 80);
         zone.insert_reverse(IpAddr::from([10, 0, 1, n]), &format!("web.{n}.abc"));
     }
     zone.insert("web", IpAddr::from([10, 0, 1, 200]));
@@ -35,13 +35,13 @@ fuzz_target!(|input: &[u8]| {
     let [flags, high, low, rest @ ..] = input else { return };
     let length = usize::from(u16::from_be_bytes([*high, *low])).min(rest.len());
     let (query, upstream) = rest.split_at(length);
-    let (transport, most) = match flags & 1 {
-        0 => (Transport::Udp, DATAGRAM),
+    let (transport, max_len) = match flags & 1 {
+        0 => (Transport::Udp, MAX_UDP_SIZE),
         _ => (Transport::Tcp, usize::from(u16::MAX)),
     };
     let mut random = StdRng::seed_from_u64(1);
     if let Decision::Reply(reply) = answer(query, transport, &ZONES, flags >> 1 & 1, &mut random) {
-        assert!(reply.len() <= most && reply[..2] == query[..2]);
+        assert!(reply.len() <= max_len && reply[..2] == query[..2]);
         Message::from_vec(&reply).expect("a reply can be read");
     }
     let _ = refusal(query, ResponseCode::ServFail);

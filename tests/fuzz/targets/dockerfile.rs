@@ -5,12 +5,12 @@ use libfuzzer_sys::fuzz_target;
 use swarm_dockerfile::{Dockerfile, Ignore, excerpt, trigger};
 
 /// Bytes of the longest value of a variable here.
-const LONG: usize = 4000;
+const MAX_VALUE_LEN: usize = 4000;
 
 fuzz_target!(|text: &str| {
     let lookup = |name: &str| match name {
         "" => None,
-        "long" => Some("a/b.".repeat(LONG / 4)),
+        "long" => Some("a/b.".repeat(MAX_VALUE_LEN / 4)),
         name => name.len().is_multiple_of(2).then(|| name.repeat(2)),
     };
     match Dockerfile::parse(text) {

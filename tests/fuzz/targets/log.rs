@@ -15,24 +15,24 @@ use tokio::sync::watch;
 use tokio_stream::StreamExt;
 
 /// Bytes of a segment.
-const SEGMENT: u64 = 1000;
+const SEGMENT_SIZE: u64 = 1000;
 
 fuzz_target!(|input: &[u8]| {
-    let [kind, wanted, cut, rest @ ..] = input else { return };
-    let (first, second) = rest.split_at(usize::from(*cut).min(rest.len()));
+    let [kind, tail_len, split_at, rest @ ..] = input else { return };
+    let (first, second) = rest.split_at(usize::from(*split_at).min(rest.len()));
     let dir = std::path::absolute("log").expect("there is a working directory");
     fs::create_dir_all(&dir).expect("a folder");
-    let tail = LogOptions { tail: Some(u64::from(*wanted)), ..LogOptions::default() };
+    let tail = LogOptions { tail: Some(u64::from(*tail_len)), ..LogOptions::default() };
     if kind & 1 == 0 {
         // Lines that are too long for one record.
         let first = first.repeat(usize::from(kind >> 1) + 1);
         write(&dir, [&first, second]);
         let lines = lines(&dir, LogOptions::default()).expect("what was written can be read");
-        let said = said(&lines);
+        let contents = contents(&lines);
         let written = [&first[..], second].concat();
         // The end of the last line may be missing.
-        assert!(said == written || said.strip_suffix(b"\n") == Some(&written[..]));
-        check_tail(&lines, &self::lines(&dir, tail).expect("the end can be read"), *wanted);
+        assert!(contents == written || contents.strip_suffix(b"\n") == Some(&written[..]));
+        check_tail(&lines, &self::lines(&dir, tail).expect("the end can be read"), *tail_len);
     } else {
         for (number, records) in [(1, first), (2, second)] {
             fs::write(segment(&dir, number), records).expect("a file");
@@ -44,12 +44,12 @@ fuzz_target!(|input: &[u8]| {
     fs::remove_dir_all(&dir).expect("it was made above");
 });
 
-fn write(dir: &Path, pieces: [&[u8]; 2]) {
-    let mut writer = Writer::new(dir.to_owned(), SEGMENT, u32::MAX);
+fn write(dir: &Path, chunks: [&[u8]; 2]) {
+    let mut writer = Writer::new(dir.to_owned(), SEGMENT_SIZE, u32::MAX);
     let mut splitter = Splitter::new(LogStream::Stdout);
     let mut records = Vec::new();
-    for piece in pieces {
-        splitter.feed(piece, 0, &mut records);
+    for chunk in chunks {
+        splitter.feed(chunk, 0, &mut records);
         writer.append(&std::mem::take(&mut records), 0);
     }
     splitter.finish(0, &mut records);
@@ -59,24 +59,24 @@ fn write(dir: &Path, pieces: [&[u8]; 2]) {
 fn lines(dir: &Path, options: LogOptions) -> std::io::Result<Vec<LogLine>> {
     let runtime = Builder::new_current_thread().build().expect("threads");
     runtime.block_on(async {
-        let (_keep, ended) = watch::channel(true);
-        read(dir.to_owned(), options, ended).collect().await
+        let (_sender, exited) = watch::channel(true);
+        read(dir.to_owned(), options, exited).collect().await
     })
 }
 
-fn said(lines: &[LogLine]) -> Vec<u8> {
-    let mut said = Vec::new();
+fn contents(lines: &[LogLine]) -> Vec<u8> {
+    let mut bytes = Vec::new();
     for line in lines {
-        said.extend_from_slice(&line.data);
-        said.extend((!line.partial).then_some(b'\n'));
+        bytes.extend_from_slice(&line.data);
+        bytes.extend((!line.partial).then_some(b'\n'));
     }
-    said
+    bytes
 }
 
 /// The last lines are as many as are wanted, each from its beginning.
-fn check_tail(lines: &[LogLine], tail: &[LogLine], wanted: u8) {
-    let ends = |lines: &[LogLine]| lines.iter().filter(|line| !line.partial).count();
+fn check_tail(lines: &[LogLine], tail: &[LogLine], tail_len: u8) {
+    let count_lines = |lines: &[LogLine]| lines.iter().filter(|line| !line.partial).count();
     let before = lines.strip_suffix(tail).expect("the end of the log");
-    assert_eq!(ends(tail), ends(lines).min(usize::from(wanted)));
+    assert_eq!(count_lines(tail), count_lines(lines).min(usize::from(tail_len)));
     assert!(before.last().is_none_or(|line| !line.partial));
 }

@@ -18,20 +18,20 @@ mod store;
 /// Answers name it, where they lead back.
 const PORT: u16 = 5000;
 /// What a connection with TLS begins with.
-const HANDSHAKE: u8 = 22;
+const TLS_HANDSHAKE: u8 = 22;
 /// How far the clock goes on at once while all wait, be it for the network: else a moment would pass for a timeout.
 const TICK: Duration = Duration::from_millis(20);
 /// Between the head of a message and its body.
-const BODY: &[u8] = b"\r\n\r\n";
+const HEADER_END: &[u8] = b"\r\n\r\n";
 
 fuzz_target!(|input: &[u8]| {
-    let Some((login, rest)) = input.split_first() else { return };
-    let auth = match login % 3 {
+    let Some((auth_kind, rest)) = input.split_first() else { return };
+    let auth = match auth_kind % 3 {
         0 => None,
         1 => RegistryAuth::new("user", "password", ""),
         _ => RegistryAuth::new("", "", "token"),
     };
-    let mut answers = answers(rest);
+    let mut responses = responses(rest);
     store::with(async |store| {
         tokio::spawn(async {
             loop {
@@ -43,51 +43,54 @@ fuzz_target!(|input: &[u8]| {
         let options = PullOptions { auth, ..PullOptions::default() };
         tokio::select! {
             pulled = store.pull(&name, options, |_| ()) => pulled.map(drop),
-            error = serve(&listener, &mut answers) => panic!("no connection: {error}"),
+            error = serve(&listener, &mut responses) => panic!("no connection: {error}"),
         }
     });
 });
 
 /// Messages with the digests of their bodies. Each may have the digests of those after it; the last one is the first of them.
-type Answers = VecDeque<(String, Vec<u8>)>;
+type Responses = VecDeque<(String, Vec<u8>)>;
 
-fn answers(input: &[u8]) -> Answers {
-    let (mut answers, mut digests) = (Answers::new(), Vec::new());
-    for answer in input.split(|byte| *byte == sketch::END).rev() {
-        let answer = sketch::with_digests(answer, &digests);
-        let body = body_of(&answer).unwrap_or(answer.len());
-        let digest = sketch::digest_of(&answer[body..]);
+fn responses(input: &[u8]) -> Responses {
+    let (mut responses, mut digests) = (Responses::new(), Vec::new());
+    for response in input.split(|byte| *byte == sketch::END).rev() {
+        let response = sketch::with_digests(response, &digests);
+        let body = body_offset(&response).unwrap_or(response.len());
+        let digest = sketch::sha256_hex(&response[body..]);
         digests.push(digest.clone());
-        answers.push_front((digest, answer));
+        responses.push_front((digest, response));
     }
-    answers
+    responses
 }
 
-fn body_of(message: &[u8]) -> Option<usize> {
-    message.windows(BODY.len()).position(|bytes| bytes == BODY).map(|end| end + BODY.len())
+fn body_offset(message: &[u8]) -> Option<usize> {
+    message
+        .windows(HEADER_END.len())
+        .position(|bytes| bytes == HEADER_END)
+        .map(|end| end + HEADER_END.len())
 }
 
-async fn serve(listener: &TcpListener, answers: &mut Answers) -> io::Error {
+async fn serve(listener: &TcpListener, responses: &mut Responses) -> io::Error {
     loop {
         match listener.accept().await {
             // A client that is gone does not matter.
-            Ok((client, _)) => drop(answer(client, answers).await),
+            Ok((client, _)) => drop(respond(client, responses).await),
             Err(error) => return error,
         }
     }
 }
 
 /// Reads one request, and gives what it asks for by its digest, or else the next answer. It speaks no TLS.
-async fn answer(mut client: TcpStream, answers: &mut Answers) -> io::Result<()> {
+async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result<()> {
     let mut request = Vec::new();
-    while body_of(&request).is_none() {
-        if client.read_buf(&mut request).await? == 0 || request[0] == HANDSHAKE {
+    while body_offset(&request).is_none() {
+        if client.read_buf(&mut request).await? == 0 || request[0] == TLS_HANDSHAKE {
             return Ok(());
         }
     }
     // Layers are asked for at the same time, in any order.
     let request = String::from_utf8_lossy(&request);
-    let asked = answers.iter().position(|(digest, _)| request.contains(digest.as_str()));
-    let (_, answer) = answers.remove(asked.unwrap_or(0)).unwrap_or_default();
-    client.write_all(&answer).await
+    let index = responses.iter().position(|(digest, _)| request.contains(digest.as_str()));
+    let (_, response) = responses.remove(index.unwrap_or(0)).unwrap_or_default();
+    client.write_all(&response).await
 }

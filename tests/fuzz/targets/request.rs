@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use libfuzzer_sys::fuzz_target;
-use swarm_docker_json::spec;
+use swarm_docker_types::spec;
 
 /// Only this part of the API, which has many dependencies.
 #[path = "../../../crates/docker-api/src"]
@@ -28,10 +28,10 @@ fuzz_target!(|body: &[u8]| {
     let read = || Fields::parse(body);
     if let Ok(read) = read().and_then(service_spec::read) {
         // Clients send back what they were shown.
-        let shown = spec::service(&read).to_string();
-        let again = Fields::parse(shown.as_bytes()).and_then(service_spec::read);
-        let again = again.expect("what is shown can be read");
-        assert_eq!(spec::service(&again).to_string(), shown);
+        let json = spec::service(&read).to_string();
+        let reparsed = Fields::parse(json.as_bytes()).and_then(service_spec::read);
+        let reparsed = reparsed.expect("what is shown can be read");
+        assert_eq!(spec::service(&reparsed).to_string(), json);
     }
     let _ = read().and_then(|body| container_spec::read("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();
@@ -41,7 +41,7 @@ fuzz_target!(|body: &[u8]| {
             filters.of_objects(),
             filters.patterns("name").map(|names| names.matches("shop_web")),
         );
-        let _ = filters.prune_labels(None);
+        let _ = filters.match_prune_labels(None);
     }
     if let Ok(header) = HeaderValue::from_str(&URL_SAFE.encode(body)) {
         let mut headers = HeaderMap::new();

@@ -12,16 +12,16 @@ pub const END: u8 = 0xff;
 /// The same for an archive with others in it.
 pub const OUTER_END: u8 = 0xfd;
 /// Stands for the digest of the first file, the next byte for that of the second one, and so on.
-const FIRST: u8 = 0xf5;
+const FIRST_DIGEST: u8 = 0xf5;
 /// The type of an entry whose content is an archive.
 const ARCHIVE: u8 = b'T';
 
 /// Bytes of a block.
-const BLOCK: usize = 512;
+const BLOCK_SIZE: usize = 512;
 /// Where a header has the name, and what it links to. Each has so many bytes.
-const NAME: usize = 0;
-const LINK: usize = 157;
-const LONGEST: usize = 100;
+const NAME_OFFSET: usize = 0;
+const LINK_OFFSET: usize = 157;
+const FIELD_LEN: usize = 100;
 
 /// The archive, without the zeros that may follow.
 pub fn archive(sketch: &[u8], end: u8) -> Vec<u8> {
@@ -34,31 +34,31 @@ pub fn archive(sketch: &[u8], end: u8) -> Vec<u8> {
             Some(&ARCHIVE) if end != END => self::archive(content, END),
             _ => with_digests(content, &digests),
         };
-        digests.push(digest_of(&content));
+        digests.push(sha256_hex(&content));
         let header = header(head, &with_digests(name, &digests), link, content.len());
         archive.extend(header.as_bytes());
         archive.extend(content);
-        archive.resize(archive.len().next_multiple_of(BLOCK), 0);
+        archive.resize(archive.len().next_multiple_of(BLOCK_SIZE), 0);
     }
     archive
 }
 
 fn header(head: &[u8], name: &[u8], link: &[u8], size: usize) -> Header {
-    let (kind, there) = head.split_first().unwrap_or((&b'0', &[]));
+    let (kind, patch) = head.split_first().unwrap_or((&b'0', &[]));
     let mut header = Header::new_gnu();
     header.set_entry_type(EntryType::new(if *kind == ARCHIVE { b'0' } else { *kind }));
     header.set_mode(0o644);
     header.set_uid(0);
     header.set_gid(0);
     header.set_size(size as u64);
-    let mut put = |place: usize, text: &[u8], most: usize| {
-        let bytes = header.as_mut_bytes().iter_mut().skip(place).take(most);
+    let mut put = |offset: usize, text: &[u8], max_len: usize| {
+        let bytes = header.as_mut_bytes().iter_mut().skip(offset).take(max_len);
         bytes.zip(text).for_each(|(byte, new)| *byte = *new);
     };
-    put(NAME, name, LONGEST);
-    put(LINK, link, LONGEST);
-    if let [high, low, bytes @ ..] = there {
-        put(usize::from(u16::from_be_bytes([*high, *low])), bytes, BLOCK);
+    put(NAME_OFFSET, name, FIELD_LEN);
+    put(LINK_OFFSET, link, FIELD_LEN);
+    if let [high, low, bytes @ ..] = patch {
+        put(usize::from(u16::from_be_bytes([*high, *low])), bytes, BLOCK_SIZE);
     }
     header.set_cksum();
     header
@@ -66,17 +66,17 @@ fn header(head: &[u8], name: &[u8], link: &[u8], size: usize) -> Header {
 
 /// Puts the digests where the text refers to files.
 pub fn with_digests(text: &[u8], digests: &[String]) -> Vec<u8> {
-    let mut whole = Vec::with_capacity(text.len());
+    let mut expanded = Vec::with_capacity(text.len());
     for byte in text {
-        match byte.checked_sub(FIRST).and_then(|file| digests.get(usize::from(file))) {
-            Some(digest) => whole.extend(digest.as_bytes()),
-            None => whole.push(*byte),
+        match byte.checked_sub(FIRST_DIGEST).and_then(|file| digests.get(usize::from(file))) {
+            Some(digest) => expanded.extend(digest.as_bytes()),
+            None => expanded.push(*byte),
         }
     }
-    whole
+    expanded
 }
 
 /// The 64 digits of a digest.
-pub fn digest_of(content: &[u8]) -> String {
+pub fn sha256_hex(content: &[u8]) -> String {
     hex::encode(digest(&SHA256, content))
 }

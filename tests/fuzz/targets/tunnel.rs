@@ -6,14 +6,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use swarm_tunnel::frame::coalesce::Coalescer;
-use swarm_tunnel::frame::segment::Segmenter;
-use swarm_tunnel::frame::virtio_net::{self, Gso, Header};
-use swarm_tunnel::frame::vxlan::{self, Encapsulation, Endpoints};
-use swarm_tunnel::key::{PrivateKey, SharedKey};
-use swarm_tunnel::mesh::{Incoming, Mesh, OVERHEAD};
-use swarm_tunnel::network::Network;
-use swarm_tunnel::protocol::{self, KeyPair, Member, Peer};
+use swarm_wireguard::frame::coalesce::Coalescer;
+use swarm_wireguard::frame::segment::Segmenter;
+use swarm_wireguard::frame::virtio_net::{self, Gso, Header};
+use swarm_wireguard::frame::vxlan::{self, Encapsulation, Endpoints};
+use swarm_wireguard::key::{PrivateKey, SharedKey};
+use swarm_wireguard::mesh::{Incoming, Mesh, OVERHEAD};
+use swarm_wireguard::network::Network;
+use swarm_wireguard::protocol::{self, KeyPair, Member, Peer};
 
 const ENDPOINTS: Endpoints = Endpoints {
     source: Ipv4Addr::new(192, 0, 2, 1),
@@ -32,20 +32,20 @@ static NETWORK: LazyLock<Network> = LazyLock::new(|| {
     Network::new(protocol::Network { vni: VNI, gateways, transit: false, members })
 });
 
-static MESH: LazyLock<Mesh> = LazyLock::new(|| {
+static MESH_PORT: LazyLock<Mesh> = LazyLock::new(|| {
     let [own, peer] = [2, 1].map(|n| PrivateKey::new([n; 32]));
     let (own_public, peer) = (own.public(), peer.public());
-    let shared_key = SharedKey::of_pair(&[7; 32], &own_public, &peer);
+    let shared_key = SharedKey::derive(&[7; 32], &own_public, &peer);
     let key_pairs = vec![KeyPair { own: own_public, peer, shared_key }];
     let (address, port) = (ENDPOINTS.source, 51820);
-    let wanted = protocol::Mesh {
+    let config = protocol::Mesh {
         port,
         address: ENDPOINTS.target,
         vxlan_port: ENDPOINTS.port,
         keys: vec![own],
         peers: vec![Peer { id: "node1".into(), address, port, key_pairs }],
     };
-    Mesh::default().reconfigured(&wanted, || 1)
+    Mesh::default().reconfigured(&config, || 1)
 });
 
 fuzz_target!(|input: &[u8]| {
@@ -54,7 +54,7 @@ fuzz_target!(|input: &[u8]| {
     match sender % 3 {
         0 => from_node(&packets),
         1 => packets.iter().for_each(|packet| from_container(packet)),
-        _ => packets.iter().for_each(|packet| from_stranger(packet)),
+        _ => packets.iter().for_each(|packet| from_unknown_host(packet)),
     }
 });
 
@@ -102,19 +102,19 @@ fn from_container(packet: &[u8]) {
     let Some(header) = Header::parse(header) else { return };
     let mut bytes = [&[0; vxlan::HEADER], frame].concat();
     let Some(mut segments) = Segmenter::new(header, &mut bytes, vxlan::HEADER) else { return };
-    let (most, partial_checksum) = (segments.longest(), segments.partial_checksum());
+    let (max_len, partial_checksum) = (segments.longest(), segments.partial_checksum());
     let encapsulation = Encapsulation { endpoints: ENDPOINTS, vni: VNI, flow: 1, partial_checksum };
     while let Some(segment) = segments.next_segment() {
         encapsulation.write(segment);
-        assert!(segment.len() <= vxlan::HEADER + most);
+        assert!(segment.len() <= vxlan::HEADER + max_len);
     }
 }
 
 /// Datagrams from anywhere.
-fn from_stranger(datagram: &[u8]) {
+fn from_unknown_host(datagram: &[u8]) {
     let from = SocketAddr::from((ENDPOINTS.source, 51820));
-    MESH.reset_limits();
-    if let Incoming::Tunnel(_, tunnel) = MESH.incoming(datagram, from) {
+    MESH_PORT.reset_limits();
+    if let Incoming::Tunnel(_, tunnel) = MESH_PORT.incoming(datagram, from) {
         let mut out = vec![0; datagram.len() + OVERHEAD];
         let _ = tunnel.session().decrypt(from.ip(), datagram, &mut out);
     }

@@ -22,7 +22,7 @@ use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-use crate::power::CLUSTER;
+use crate::lifecycle::CLUSTER_ID;
 use crate::world::World;
 
 /// Between two looks at its tasks.
@@ -37,7 +37,7 @@ const STEPS: [TaskState; 5] = [
 ];
 
 /// A task as its agent knows it.
-struct Held {
+struct LocalTask {
     desired: TaskState,
     state: TaskState,
     /// Whether the managers know the state.
@@ -52,17 +52,17 @@ pub struct AgentFaults {
     /// It repeats old reports in any order.
     pub repeats_reports: bool,
     /// Looks at its tasks that it leaves out for each that it takes, on average.
-    pub skipped_looks: u32,
+    pub skipped_ticks: u32,
 }
 
 /// Old reports that an agent keeps to repeat them.
-const REMEMBERED: usize = 30;
+const MAX_OLD_REPORTS: usize = 30;
 
 pub struct Agent {
     world: Arc<World>,
     node_id: String,
     faults: AgentFaults,
-    tasks: BTreeMap<String, Held>,
+    tasks: BTreeMap<String, LocalTask>,
     reported: VecDeque<TaskStatusUpdate>,
 }
 
@@ -76,52 +76,55 @@ impl Agent {
     pub async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             if let Some(dispatcher) = self.leader() {
-                let served = stop.run_until_cancelled(self.serve(&dispatcher)).await;
-                if let Some(Err(status)) = served {
-                    let (node_id, why) = (&self.node_id, status.message());
-                    self.world.trace.note(format!("agent {node_id} is without manager: {why}"));
+                let result = stop.run_until_cancelled(self.serve(&dispatcher)).await;
+                if let Some(Err(status)) = result {
+                    let (node_id, reason) = (&self.node_id, status.message());
+                    self.world
+                        .trace
+                        .record(format!("agent {node_id} is without manager: {reason}"));
                 }
             }
-            let pause = self.world.millis(100..1500);
-            stop.run_until_cancelled(tokio::time::sleep(pause)).await;
+            let delay = self.world.millis(100..1500);
+            stop.run_until_cancelled(tokio::time::sleep(delay)).await;
         }
     }
 
     /// One of those that lead, or believe so.
     fn leader(&self) -> Option<Dispatcher> {
-        let lives = self.world.up().into_iter().filter_map(|host| self.world.life(host));
-        let dispatchers: Vec<Dispatcher> = lives
-            .filter_map(|life| match &*life.leader_state.borrow() {
+        let instances =
+            self.world.running_hosts().into_iter().filter_map(|host| self.world.instance(host));
+        let dispatchers: Vec<Dispatcher> = instances
+            .filter_map(|instance| match &*instance.leader_state.borrow() {
                 LeaderState::Local { services, .. } => Some(services.dispatcher.clone()),
                 _ => None,
             })
             .collect();
-        let at = self.world.draw(|random| random.random_range(0..dispatchers.len().max(1)));
-        dispatchers.into_iter().nth(at)
+        let index = self.world.with_rng(|rng| rng.random_range(0..dispatchers.len().max(1)));
+        dispatchers.into_iter().nth(index)
     }
 
-    fn ask<T>(&self, message: T) -> Request<T> {
+    fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let (node_id, cluster_id) = (self.node_id.clone(), CLUSTER.to_owned());
+        let (node_id, cluster_id) = (self.node_id.clone(), CLUSTER_ID.to_owned());
         let role = NodeRole::Worker;
         request.extensions_mut().insert(Caller::Node { node_id, role, cluster_id });
         request
     }
 
     async fn serve(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
-        let session = dispatcher.session(self.ask(SessionRequest::default())).await?;
+        let session = dispatcher.session(self.request(SessionRequest::default())).await?;
         let mut session = session.into_inner();
-        let gone = || Status::unavailable("the session has ended");
-        let session_id = session.next().await.ok_or_else(gone)??.session_id;
-        let request = self.ask(AssignmentsRequest { session_id: session_id.clone() });
+        let closed = || Status::unavailable("the session has ended");
+        let session_id = session.next().await.ok_or_else(closed)??.session_id;
+        let request = self.request(AssignmentsRequest { session_id: session_id.clone() });
         let mut assignments = dispatcher.assignments(request).await?.into_inner();
         self.tasks.values_mut().for_each(|task| task.is_reported = false);
         loop {
             tokio::select! {
-                message = assignments.next() => self.take(message.ok_or_else(gone)??),
-                message = session.next() => drop(message.ok_or_else(gone)??),
+                message = assignments.next() => self.apply_assignments(message.ok_or_else(closed)??),
+                message = session.next() => drop(message.ok_or_else(closed)??),
                 () = tokio::time::sleep(TICK) => {
-                    if self.world.troubled() && self.world.chance(0.01) {
+                    if self.world.faults_enabled() && self.world.chance(0.01) {
                         if self.faults.crashes {
                             self.crash();
                         }
@@ -131,10 +134,10 @@ impl Agent {
                     let session_id_now = session_id.clone();
                     let beat =
                         HeartbeatRequest { session_id: session_id_now, ..Default::default() };
-                    dispatcher.heartbeat(self.ask(beat)).await?;
-                    let skipped = 0..=self.faults.skipped_looks;
-                    let idle = self.world.draw(|random| random.random_range(skipped));
-                    if idle == 0 || !self.world.troubled() {
+                    dispatcher.heartbeat(self.request(beat)).await?;
+                    let skipped = 0..=self.faults.skipped_ticks;
+                    let idle = self.world.with_rng(|rng| rng.random_range(skipped));
+                    if idle == 0 || !self.world.faults_enabled() {
                         self.report(dispatcher, &session_id).await?;
                     }
                 }
@@ -142,86 +145,86 @@ impl Agent {
         }
     }
 
-    fn take(&mut self, message: AssignmentsMessage) {
+    fn apply_assignments(&mut self, message: AssignmentsMessage) {
         if message.r#type() == Type::Complete {
-            let kept = |id: &String| {
+            let is_assigned = |id: &String| {
                 let mut tasks =
-                    message.changes.iter().filter_map(|c| task_of(c.assignment.as_ref()));
+                    message.changes.iter().filter_map(|c| assigned_task(c.assignment.as_ref()));
                 tasks.any(|task| task.id == *id)
             };
-            self.tasks.retain(|id, _| kept(id));
+            self.tasks.retain(|id, _| is_assigned(id));
         }
         for change in &message.changes {
-            let Some(task) = task_of(change.assignment.as_ref()) else { continue };
+            let Some(task) = assigned_task(change.assignment.as_ref()) else { continue };
             if change.action() == Action::Remove {
                 self.tasks.remove(&task.id);
                 continue;
             }
             let (desired, state) = (task.desired_state(), task.state());
-            let held = self.tasks.entry(task.id.clone()).or_insert(Held {
+            let local = self.tasks.entry(task.id.clone()).or_insert(LocalTask {
                 desired,
                 state,
                 is_reported: true,
             });
-            held.desired = desired;
+            local.desired = desired;
         }
     }
 
     /// All that ran has ended with its node.
     fn crash(&mut self) {
-        for held in self.tasks.values_mut().filter(|held| held.state >= TaskState::Starting) {
-            held.state = held.state.max(TaskState::Failed);
-            held.is_reported = false;
+        for local in self.tasks.values_mut().filter(|local| local.state >= TaskState::Starting) {
+            local.state = local.state.max(TaskState::Failed);
+            local.is_reported = false;
         }
     }
 
     /// Adds old reports, if this agent repeats them.
     fn add_old_reports(&mut self, updates: &mut Vec<TaskStatusUpdate>) {
         self.reported.extend(updates.iter().cloned());
-        while self.reported.len() > REMEMBERED {
+        while self.reported.len() > MAX_OLD_REPORTS {
             self.reported.pop_front();
         }
-        if self.faults.repeats_reports && self.world.troubled() {
-            let again: Vec<_> =
+        if self.faults.repeats_reports && self.world.faults_enabled() {
+            let duplicates: Vec<_> =
                 self.reported.iter().filter(|_| self.world.chance(0.2)).cloned().collect();
-            updates.extend(again);
-            self.world.draw(|random| updates.shuffle(random));
+            updates.extend(duplicates);
+            self.world.with_rng(|rng| updates.shuffle(rng));
         }
     }
 
     /// Moves its tasks on and says so.
     async fn report(&mut self, dispatcher: &Dispatcher, session_id: &str) -> Result<(), Status> {
         let world = Arc::clone(&self.world);
-        for held in self.tasks.values_mut() {
-            let next = step(&world, held);
-            held.is_reported &= next == held.state;
-            held.state = next;
+        for local in self.tasks.values_mut() {
+            let next = step(&world, local);
+            local.is_reported &= next == local.state;
+            local.state = next;
         }
-        let untold = self.tasks.iter().filter(|(_, held)| !held.is_reported);
-        let mut updates: Vec<TaskStatusUpdate> = untold
-            .map(|(id, held)| TaskStatusUpdate {
+        let unreported = self.tasks.iter().filter(|(_, local)| !local.is_reported);
+        let mut updates: Vec<TaskStatusUpdate> = unreported
+            .map(|(id, local)| TaskStatusUpdate {
                 task_id: id.clone(),
-                status: Some(TaskStatus { state: held.state.into(), ..TaskStatus::default() }),
+                status: Some(TaskStatus { state: local.state.into(), ..TaskStatus::default() }),
             })
             .collect();
-        let told: Vec<String> = updates.iter().map(|update| update.task_id.clone()).collect();
+        let task_ids: Vec<String> = updates.iter().map(|update| update.task_id.clone()).collect();
         self.add_old_reports(&mut updates);
         if updates.is_empty() {
             return Ok(());
         }
         let session_id = session_id.to_owned();
-        let request = self.ask(UpdateTaskStatusRequest { session_id, updates });
+        let request = self.request(UpdateTaskStatusRequest { session_id, updates });
         dispatcher.update_task_status(request).await?;
-        for id in told {
-            if let Some(held) = self.tasks.get_mut(&id) {
-                held.is_reported = true;
+        for id in task_ids {
+            if let Some(local) = self.tasks.get_mut(&id) {
+                local.is_reported = true;
             }
         }
         Ok(())
     }
 }
 
-fn task_of(assignment: Option<&swarm_api::Assignment>) -> Option<&Task> {
+fn assigned_task(assignment: Option<&swarm_api::Assignment>) -> Option<&Task> {
     match assignment?.item.as_ref()? {
         Item::Task(task) => Some(task),
         _ => None,
@@ -229,16 +232,16 @@ fn task_of(assignment: Option<&swarm_api::Assignment>) -> Option<&Task> {
 }
 
 /// Where a task is one step later.
-fn step(world: &World, held: &Held) -> TaskState {
-    if held.state > TaskState::Running {
-        return held.state;
+fn step(world: &World, local: &LocalTask) -> TaskState {
+    if local.state > TaskState::Running {
+        return local.state;
     }
-    if held.desired >= TaskState::Shutdown {
+    if local.desired >= TaskState::Shutdown {
         return TaskState::Shutdown;
     }
-    if held.state == TaskState::Running && world.troubled() && world.chance(0.01) {
+    if local.state == TaskState::Running && world.faults_enabled() && world.chance(0.01) {
         return TaskState::Failed;
     }
-    let next = STEPS.into_iter().find(|next| *next > held.state && *next <= held.desired);
-    next.filter(|_| world.chance(0.8)).unwrap_or(held.state)
+    let next = STEPS.into_iter().find(|next| *next > local.state && *next <= local.desired);
+    next.filter(|_| world.chance(0.8)).unwrap_or(local.state)
 }

@@ -11,24 +11,24 @@ use swarm_api::{Annotations, Config, ConfigSpec, Secret, SecretSpec};
 use swarm_raft_store::{StoreError, Transaction};
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Op, Record, Value};
-use crate::host::{Life, of_node};
+use crate::history::{Op, Recorder, Value};
+use crate::host::{Instance, index_from_node_id};
 use crate::world::World;
 
 pub const REGISTERS: usize = 3;
 /// Names that clients fight over.
 const NAMES: usize = 4;
 /// How often a client tries before it gives up without an answer.
-const TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 /// Why a write's transaction changed nothing.
-enum Refusal {
+enum WriteError {
     /// The register holds another value.
     Mismatch,
     Failed(StoreError),
 }
 
-impl From<StoreError> for Refusal {
+impl From<StoreError> for WriteError {
     fn from(error: StoreError) -> Self {
         Self::Failed(error)
     }
@@ -47,7 +47,7 @@ enum Outcome {
 
 pub struct Client {
     pub world: Arc<World>,
-    pub record: Arc<Record>,
+    pub recorder: Arc<Recorder>,
     pub number: usize,
     /// The host that it believes to lead.
     target: usize,
@@ -55,30 +55,30 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(world: &Arc<World>, record: &Arc<Record>, number: usize) -> Self {
-        let (world, record) = (Arc::clone(world), Arc::clone(record));
-        Self { world, record, number, target: 0, count: 0 }
+    pub fn new(world: &Arc<World>, recorder: &Arc<Recorder>, number: usize) -> Self {
+        let (world, recorder) = (Arc::clone(world), Arc::clone(recorder));
+        Self { world, recorder, number, target: 0, count: 0 }
     }
 
     /// Works until told to stop; always finishes what it has begun.
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut known: [Value; REGISTERS] = [None; REGISTERS];
+        let mut last_values: [Value; REGISTERS] = [None; REGISTERS];
         while !stop.is_cancelled() {
-            let pause = self.world.millis(5..250);
-            stop.run_until_cancelled(tokio::time::sleep(pause)).await;
-            let register = self.world.draw(|random| random.random_range(0..REGISTERS));
-            match self.world.draw(|random| random.random_range(0..10)) {
+            let delay = self.world.millis(5..250);
+            stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+            let register = self.world.with_rng(|rng| rng.random_range(0..REGISTERS));
+            match self.world.with_rng(|rng| rng.random_range(0..10)) {
                 0..4 => {
                     if let Some(value) = self.read(register).await {
-                        known[register] = value;
+                        last_values[register] = value;
                     }
                 }
                 4..8 => {
-                    let from = known[register];
+                    let from = last_values[register];
                     let removes = from.is_some() && self.world.chance(0.1);
-                    let to = (!removes).then(|| self.fresh());
+                    let to = (!removes).then(|| self.unique_value());
                     if let Outcome::Done = self.swap(register, from, to).await {
-                        known[register] = to;
+                        last_values[register] = to;
                     }
                 }
                 _ => self.contend().await,
@@ -87,45 +87,46 @@ impl Client {
     }
 
     /// A value that nobody else writes.
-    fn fresh(&mut self) -> u64 {
+    fn unique_value(&mut self) -> u64 {
         self.count += 1;
         self.number as u64 * 1_000_000 + self.count
     }
 
     /// Somebody to ask: the one it last heard of, or anyone.
-    fn ask(&mut self) -> Option<(usize, Life)> {
-        if let Some(life) = self.world.life(self.target) {
-            return Some((self.target, life));
+    fn pick_manager(&mut self) -> Option<(usize, Instance)> {
+        if let Some(instance) = self.world.instance(self.target) {
+            return Some((self.target, instance));
         }
-        let up = self.world.up();
-        let at = self.world.draw(|random| random.random_range(0..up.len().max(1)));
-        self.target = *up.get(at)?;
-        Some((self.target, self.world.life(self.target)?))
+        let up = self.world.running_hosts();
+        let index = self.world.with_rng(|rng| rng.random_range(0..up.len().max(1)));
+        self.target = *up.get(index)?;
+        Some((self.target, self.world.instance(self.target)?))
     }
 
     /// Where to go next.
     fn redirect(&mut self, error: &StoreError) {
         let hinted = match error {
-            StoreError::NotLeader { leader: Some(leader) } => of_node(&leader.node_id),
+            StoreError::NotLeader { leader: Some(leader) } => index_from_node_id(&leader.node_id),
             _ => None,
         };
         let hosts = self.world.settings.hosts;
         self.target =
-            hinted.unwrap_or_else(|| self.world.draw(|random| random.random_range(0..hosts)));
+            hinted.unwrap_or_else(|| self.world.with_rng(|rng| rng.random_range(0..hosts)));
     }
 
     /// Reads a register; `None`: no answer.
     pub async fn read(&mut self, register: usize) -> Option<Value> {
-        let begun = self.record.begin(register, None);
-        for _ in 0..TRIES {
-            if let Some((_, life)) = self.ask() {
-                let barrier = life.replica.read_barrier();
-                match life.died.run_until_cancelled(barrier).await {
+        let pending = self.recorder.begin(register, None);
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some((_, instance)) = self.pick_manager() {
+                let barrier = instance.replica.read_barrier();
+                match instance.terminated.run_until_cancelled(barrier).await {
                     Some(Ok(())) => {
-                        let view = life.replica.store().view();
-                        let value = view.by_name::<Secret>(&name(register)).and_then(value_of);
-                        self.note(format!("reads register {register}: {value:?}"));
-                        self.record.end(begun, Op::Read(value));
+                        let view = instance.replica.store().view();
+                        let value =
+                            view.by_name::<Secret>(&name(register)).and_then(register_value);
+                        self.log(format!("reads register {register}: {value:?}"));
+                        self.recorder.end(pending, Op::Read(value));
                         return Some(value);
                     }
                     Some(Err(error)) => self.redirect(&error),
@@ -138,42 +139,42 @@ impl Client {
     }
 
     async fn swap(&mut self, register: usize, from: Value, to: Value) -> Outcome {
-        let request = format!("c-{}", self.fresh());
-        let id = self.world.draw(swarm_api::id::new_id);
-        let begun = self.record.begin(register, Some(Op::Unknown(from, to)));
-        let mut doubt = false;
-        for _ in 0..TRIES {
-            let told = match self.ask() {
-                Some((host, life)) => {
+        let request = format!("c-{}", self.unique_value());
+        let id = self.world.with_rng(swarm_api::id::new_id);
+        let pending = self.recorder.begin(register, Some(Op::Unknown(from, to)));
+        let mut maybe_applied = false;
+        for _ in 0..MAX_ATTEMPTS {
+            let outcome = match self.pick_manager() {
+                Some((host, instance)) => {
                     let change =
-                        |tx: &mut Transaction| exchange(tx, &name(register), from, to, &id);
-                    self.write(host, &life, &request, change).await
+                        |tx: &mut Transaction| compare_and_swap(tx, &name(register), from, to, &id);
+                    self.write(host, &instance, &request, change).await
                 }
                 None => Outcome::Unchanged(StoreError::NotLeader { leader: None }),
             };
-            match told {
+            match outcome {
                 Outcome::Done => {
-                    self.note(format!("register {register}: {from:?} becomes {to:?}"));
-                    self.record.end(begun, Op::Swapped(from, to));
+                    self.log(format!("register {register}: {from:?} becomes {to:?}"));
+                    self.recorder.end(pending, Op::Swapped(from, to));
                     return Outcome::Done;
                 }
                 // An earlier try may still be on its way.
-                Outcome::Mismatch if doubt => break,
+                Outcome::Mismatch if maybe_applied => break,
                 Outcome::Mismatch => {
-                    self.note(format!("register {register} is not {from:?}"));
-                    self.record.end(begun, Op::Refused(from));
+                    self.log(format!("register {register} is not {from:?}"));
+                    self.recorder.end(pending, Op::Rejected(from));
                     return Outcome::Mismatch;
                 }
-                Outcome::Unknown => doubt = true,
+                Outcome::Unknown => maybe_applied = true,
                 Outcome::Unchanged(error) => self.redirect(&error),
             }
             tokio::time::sleep(self.world.millis(20..200)).await;
         }
-        self.note(format!("register {register}: does not know whether {from:?} became {to:?}"));
-        if doubt {
-            self.record.end(begun, Op::Unknown(from, to));
+        self.log(format!("register {register}: does not know whether {from:?} became {to:?}"));
+        if maybe_applied {
+            self.recorder.end(pending, Op::Unknown(from, to));
         } else {
-            self.record.forget(begun);
+            self.recorder.discard(pending);
         }
         Outcome::Unknown
     }
@@ -181,30 +182,30 @@ impl Client {
     async fn write(
         &self,
         host: usize,
-        life: &Life,
+        instance: &Instance,
         request: &str,
-        change: impl FnMut(&mut Transaction) -> Result<(), Refusal>,
+        change: impl FnMut(&mut Transaction) -> Result<(), WriteError>,
     ) -> Outcome {
-        let store = life.replica.store();
+        let store = instance.replica.store();
         let transaction = store.transact_once(self.world.now_ns(host), request, change);
-        let told = life.died.run_until_cancelled(transaction).await;
-        self.world.look(host);
-        match told {
-            Some(Ok(()) | Err(Refusal::Failed(StoreError::Duplicate { .. }))) => Outcome::Done,
-            Some(Err(Refusal::Mismatch)) => Outcome::Mismatch,
+        let result = instance.terminated.run_until_cancelled(transaction).await;
+        self.world.observe(host);
+        match result {
+            Some(Ok(()) | Err(WriteError::Failed(StoreError::Duplicate { .. }))) => Outcome::Done,
+            Some(Err(WriteError::Mismatch)) => Outcome::Mismatch,
             None
-            | Some(Err(Refusal::Failed(StoreError::Timeout { .. } | StoreError::Fatal(_)))) => {
+            | Some(Err(WriteError::Failed(StoreError::Timeout { .. } | StoreError::Fatal(_)))) => {
                 Outcome::Unknown
             }
-            Some(Err(Refusal::Failed(error))) => Outcome::Unchanged(error),
+            Some(Err(WriteError::Failed(error))) => Outcome::Unchanged(error),
         }
     }
 
     /// Makes, or removes, something whose name others want too.
     async fn contend(&mut self) {
-        let name = format!("u{}", self.world.draw(|random| random.random_range(0..NAMES)));
-        let id = self.world.draw(swarm_api::id::new_id);
-        let Some((host, life)) = self.ask() else { return };
+        let name = format!("u{}", self.world.with_rng(|rng| rng.random_range(0..NAMES)));
+        let id = self.world.with_rng(swarm_api::id::new_id);
+        let Some((host, instance)) = self.pick_manager() else { return };
         let change = |tx: &mut Transaction| {
             let owner = tx.view().by_name::<Config>(&name).map(|config| config.id.clone());
             match owner {
@@ -213,31 +214,31 @@ impl Client {
             }
             Ok(())
         };
-        if let Outcome::Unchanged(error) = self.write(host, &life, "", change).await {
+        if let Outcome::Unchanged(error) = self.write(host, &instance, "", change).await {
             self.redirect(&error);
         }
     }
 
-    fn note(&self, what: String) {
-        self.world.trace.note(format!("client {} {what}", self.number));
+    fn log(&self, message: String) {
+        self.world.trace.record(format!("client {} {message}", self.number));
     }
 
     /// Waits until a write of its own is acknowledged.
-    pub async fn writes_within(&mut self, bound: Duration) -> Result<Duration, String> {
+    pub async fn wait_for_write(&mut self, timeout: Duration) -> Result<Duration, String> {
         let start = tokio::time::Instant::now();
-        while start.elapsed() < bound && !self.world.over.is_cancelled() {
-            let to = self.fresh();
-            let Some((host, life)) = self.ask() else { continue };
+        while start.elapsed() < timeout && !self.world.aborted.is_cancelled() {
+            let to = self.unique_value();
+            let Some((host, instance)) = self.pick_manager() else { continue };
             let id = format!("progress-{to}");
             let change = |tx: &mut Transaction| Ok(tx.create(config(&id, &id))?);
-            match self.write(host, &life, &id, change).await {
+            match self.write(host, &instance, &id, change).await {
                 Outcome::Done => return Ok(start.elapsed()),
                 Outcome::Unchanged(error) => self.redirect(&error),
                 Outcome::Unknown | Outcome::Mismatch => {}
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        Err(format!("progress: no write was acknowledged within {bound:?}"))
+        Err(format!("progress: no write was acknowledged within {timeout:?}"))
     }
 }
 
@@ -245,7 +246,7 @@ fn name(register: usize) -> String {
     format!("r{register}")
 }
 
-fn value_of(secret: &Secret) -> Value {
+fn register_value(secret: &Secret) -> Value {
     let data = secret.spec.as_ref()?.data.as_slice();
     data.try_into().ok().map(u64::from_be_bytes)
 }
@@ -260,23 +261,23 @@ fn config(id: &str, name: &str) -> Config {
 }
 
 /// Compare and swap.
-fn exchange(
+fn compare_and_swap(
     tx: &mut Transaction,
     name: &str,
     from: Value,
     to: Value,
     id: &str,
-) -> Result<(), Refusal> {
-    let found = tx.view().by_name::<Secret>(name).cloned();
-    if found.as_ref().and_then(value_of) != from {
-        return Err(Refusal::Mismatch);
+) -> Result<(), WriteError> {
+    let existing = tx.view().by_name::<Secret>(name).cloned();
+    if existing.as_ref().and_then(register_value) != from {
+        return Err(WriteError::Mismatch);
     }
     let spec = to.map(|value| SecretSpec {
         annotations: annotations(name),
         data: value.to_be_bytes().to_vec(),
         ..SecretSpec::default()
     });
-    match (found, spec) {
+    match (existing, spec) {
         (Some(secret), Some(spec)) => tx.update(Secret { spec: Some(spec), ..secret })?,
         (Some(secret), None) => tx.remove::<Secret>(&secret.id)?,
         (None, Some(spec)) => {

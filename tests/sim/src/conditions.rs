@@ -11,24 +11,24 @@ pub struct Conditions {
     /// Probability that a message is lost.
     pub loss: f64,
     /// Probability that a message comes a second time.
-    pub repeat: f64,
+    pub duplication: f64,
     /// Probability that a message takes long, up to the longest.
     pub spike: f64,
-    pub longest: Duration,
+    pub max_spike: Duration,
     /// What a message usually takes, milliseconds.
-    pub usual: (u64, u64),
+    pub latency_ms: (u64, u64),
 }
 
 impl Default for Conditions {
     fn default() -> Self {
-        let (cut, longest) = (BTreeSet::new(), Duration::from_millis(1500));
-        Self { cut, loss: 0.0, repeat: 0.0, spike: 0.0, longest, usual: (1, 4) }
+        let (cut, max_spike) = (BTreeSet::new(), Duration::from_millis(1500));
+        Self { cut, loss: 0.0, duplication: 0.0, spike: 0.0, max_spike, latency_ms: (1, 4) }
     }
 }
 
 impl Conditions {
     /// Cuts every link between the two sides.
-    pub fn part(&mut self, one: &[usize], other: &[usize]) {
+    pub fn partition(&mut self, one: &[usize], other: &[usize]) {
         for a in one {
             for b in other {
                 self.cut.insert((*a, *b));

@@ -17,84 +17,84 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
     let tasks = TaskTracker::new();
     let changing = Arc::new(tokio::sync::Mutex::new(()));
     while !stop.is_cancelled() {
-        let pause = world.millis(200..2500);
-        stop.run_until_cancelled(tokio::time::sleep(pause)).await;
-        let host = world.draw(|random| random.random_range(0..world.settings.hosts));
-        match world.draw(|random| random.random_range(0..100)) {
+        let delay = world.millis(200..2500);
+        stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+        let host = world.with_rng(|rng| rng.random_range(0..world.settings.hosts));
+        match world.with_rng(|rng| rng.random_range(0..100)) {
             0..22 => {
                 let world = Arc::clone(&world);
-                tasks.spawn(async move { fail(&world, host, stop_after(&world)).await });
+                tasks.spawn(async move { crash_and_restart(&world, host, downtime(&world)).await });
             }
             22..26 => crash_all(&world).await,
             26..30 => {
                 world.stop(host).await;
                 world.start(host).await;
             }
-            30..60 => part(&world),
-            60..70 => worsen(&world),
+            30..60 => partition(&world),
+            60..70 => degrade_network(&world),
             70..82 => {
-                world.trace.note("the network heals");
+                world.trace.record("the network heals");
                 world.conditions().heal();
             }
-            82..86 => hand_over(&world).await,
+            82..86 => transfer_leadership(&world).await,
             86..90 => {
                 let world = Arc::clone(&world);
-                tasks.spawn(async move { fill(&world, host).await });
+                tasks.spawn(async move { fill_disk(&world, host).await });
             }
             _ => {
                 let (world, changing) = (Arc::clone(&world), Arc::clone(&changing));
                 tasks.spawn(async move {
                     // One change at a time.
-                    let Ok(_turn) = changing.try_lock() else { return };
-                    change(&world, host).await;
+                    let Ok(_guard) = changing.try_lock() else { return };
+                    change_membership(&world, host).await;
                 });
             }
         }
     }
 }
 
-fn stop_after(world: &World) -> Duration {
+fn downtime(world: &World) -> Duration {
     world.millis(50..6000)
 }
 
-async fn fail(world: &Arc<World>, host: usize, down: Duration) {
+async fn crash_and_restart(world: &Arc<World>, host: usize, duration: Duration) {
     world.crash(host);
-    tokio::time::sleep(down).await;
+    tokio::time::sleep(duration).await;
     world.start(host).await;
 }
 
 /// Others fill the disk of a host, and remove after a while what they wrote.
-async fn fill(world: &World, host: usize) {
-    let left = world.draw(|random| random.random_range(0..100_000));
-    world.fill(host, Some(left));
-    tokio::time::sleep(stop_after(world)).await;
-    world.fill(host, None);
+async fn fill_disk(world: &World, host: usize) {
+    let available = world.with_rng(|rng| rng.random_range(0..100_000));
+    world.limit_disk_space(host, Some(available));
+    tokio::time::sleep(downtime(world)).await;
+    world.limit_disk_space(host, None);
 }
 
 async fn crash_all(world: &Arc<World>) {
-    let up = world.up();
+    let up = world.running_hosts();
     up.iter().for_each(|host| world.crash(*host));
-    tokio::time::sleep(stop_after(world)).await;
+    tokio::time::sleep(downtime(world)).await;
     for host in up {
         world.start(host).await;
     }
 }
 
 /// Cuts links: a part of the hosts from the rest, or one from another, one way or both.
-fn part(world: &World) {
+fn partition(world: &World) {
     let mut hosts: Vec<usize> = (0..world.settings.hosts).collect();
-    world.draw(|random| hosts.shuffle(random));
-    let words = match world.draw(|random| random.random_range(0..4)) {
+    world.with_rng(|rng| hosts.shuffle(rng));
+    let message = match world.with_rng(|rng| rng.random_range(0..4)) {
         0 => {
-            let at = world.draw(|random| random.random_range(1..hosts.len()));
-            let (one, other) = hosts.split_at(at);
-            world.conditions().part(one, other);
+            let index = world.with_rng(|rng| rng.random_range(1..hosts.len()));
+            let (one, other) = hosts.split_at(index);
+            world.conditions().partition(one, other);
             format!("{} are cut off from {}", names(one), names(other))
         }
         1 => {
             let leader = world.leader().map_or(hosts[0], |(host, _)| host);
-            let others: Vec<usize> = hosts.into_iter().filter(|h| *h != leader).collect();
-            world.conditions().part(&[leader], &others);
+            let followers: Vec<usize> = hosts.into_iter().filter(|h| *h != leader).collect();
+            world.conditions().partition(&[leader], &followers);
             format!("the leader {} is cut off", node_id(leader))
         }
         2 => {
@@ -112,38 +112,38 @@ fn part(world: &World) {
             format!("one-way cuts around {}", node_id(hosts[0]))
         }
     };
-    world.trace.note(words);
+    world.trace.record(message);
 }
 
 fn names(hosts: &[usize]) -> String {
     hosts.iter().map(|host| node_id(*host)).collect::<Vec<_>>().join(", ")
 }
 
-fn worsen(world: &World) {
-    let (loss, repeat, spike, most) = world.draw(|random| {
-        let small = |random: &mut rand::rngs::StdRng| random.random_range(0.0..0.15);
-        (small(random), small(random), small(random), random.random_range(4..60))
+fn degrade_network(world: &World) {
+    let (loss, duplication, spike, max_latency) = world.with_rng(|rng| {
+        let small = |rng: &mut rand::rngs::StdRng| rng.random_range(0.0..0.15);
+        (small(rng), small(rng), small(rng), rng.random_range(4..60))
     });
-    world.trace.note(format!(
-        "the network gets worse: {loss:.3} lost, {repeat:.3} twice, {spike:.3} late, {most} ms"
+    world.trace.record(format!(
+        "the network gets worse: {loss:.3} lost, {duplication:.3} twice, {spike:.3} late, {max_latency} ms"
     ));
     let mut conditions = world.conditions();
-    (conditions.loss, conditions.repeat, conditions.spike) = (loss, repeat, spike);
-    conditions.usual = (1, most);
+    (conditions.loss, conditions.duplication, conditions.spike) = (loss, duplication, spike);
+    conditions.latency_ms = (1, max_latency);
 }
 
-async fn hand_over(world: &Arc<World>) {
-    let Some((host, life)) = world.leader() else { return };
-    world.trace.note(format!("{} hands over", node_id(host)));
-    let transfer = life.died.run_until_cancelled(life.replica.transfer_leadership());
+async fn transfer_leadership(world: &Arc<World>) {
+    let Some((host, instance)) = world.leader() else { return };
+    world.trace.record(format!("{} hands over", node_id(host)));
+    let transfer = instance.terminated.run_until_cancelled(instance.replica.transfer_leadership());
     // It may find nobody; then it leads on.
     let _ = tokio::time::timeout(Duration::from_secs(3), transfer).await;
 }
 
-async fn change(world: &Arc<World>, host: usize) {
-    match world.draw(|random| random.random_range(0..10)) {
-        0..5 => membership::admit(world, host).await,
-        5..8 if membership::is_whole(world) => membership::expel(world, host).await,
+async fn change_membership(world: &Arc<World>, host: usize) {
+    match world.with_rng(|rng| rng.random_range(0..10)) {
+        0..5 => membership::add(world, host).await,
+        5..8 if membership::is_intact(world) => membership::remove(world, host).await,
         _ => membership::lose_disk(world, host).await,
     }
 }

@@ -21,7 +21,7 @@ pub enum Op {
     /// Replaced the first by the second.
     Swapped(Value, Value),
     /// Was refused, because the value was not this one.
-    Refused(Value),
+    Rejected(Value),
     /// Was told nothing: may have replaced the first by the second, or may yet.
     Unknown(Value, Value),
 }
@@ -41,7 +41,7 @@ impl Specification for Register {
         match *op {
             Op::Read(value) => (value == *state, *state),
             Op::Swapped(from, to) => (from == *state, to),
-            Op::Refused(from) => (from != *state, *state),
+            Op::Rejected(from) => (from != *state, *state),
             // What finds another value changes nothing; so does what never came.
             Op::Unknown(from, to) => (true, if from == *state { to } else { *state }),
         }
@@ -49,13 +49,13 @@ impl Specification for Register {
 }
 
 /// An operation that began and has not ended.
-pub struct Begun {
+pub struct PendingOp {
     register: usize,
     number: usize,
 }
 
 #[derive(Default)]
-pub struct Record {
+pub struct Recorder {
     inner: Mutex<Inner>,
 }
 
@@ -66,30 +66,30 @@ struct Inner {
     outcomes: Vec<Option<Op>>,
 }
 
-impl Record {
+impl Recorder {
     /// A client begins an operation, which is this if it is never told the outcome.
-    pub fn begin(&self, register: usize, untold: Option<Op>) -> Begun {
+    pub fn begin(&self, register: usize, fallback: Option<Op>) -> PendingOp {
         let mut inner = self.inner.lock();
         let number = inner.outcomes.len();
-        inner.outcomes.push(untold);
+        inner.outcomes.push(fallback);
         inner.events.entry(register).or_default().push((number, true));
-        Begun { register, number }
+        PendingOp { register, number }
     }
 
     /// It was told the outcome.
-    pub fn end(&self, begun: Begun, outcome: Op) {
+    pub fn end(&self, pending: PendingOp, outcome: Op) {
         let mut inner = self.inner.lock();
-        inner.outcomes[begun.number] = Some(outcome);
+        inner.outcomes[pending.number] = Some(outcome);
         // One without an answer may take effect at any time up to the end of the run.
         if !matches!(outcome, Op::Unknown(..)) {
-            inner.events.entry(begun.register).or_default().push((begun.number, false));
+            inner.events.entry(pending.register).or_default().push((pending.number, false));
         }
     }
 
     /// It certainly changed nothing, and told nothing.
-    pub fn forget(&self, begun: Begun) {
+    pub fn discard(&self, pending: PendingOp) {
         let mut inner = self.inner.lock();
-        inner.outcomes[begun.number] = None;
+        inner.outcomes[pending.number] = None;
     }
 
     /// How many operations were answered, and how many were not.
@@ -108,11 +108,11 @@ impl Record {
             if actions.is_empty() {
                 continue;
             }
-            let shown = format!("{actions:?}");
+            let history = format!("{actions:?}");
             if !WGLChecker::<Register>::is_linearizable(History::from_actions(actions)) {
                 return Err(format!(
                     "linearizability: no order explains what clients were told of register \
-                     {register}: {shown}"
+                     {register}: {history}"
                 ));
             }
         }
@@ -123,10 +123,10 @@ impl Record {
 fn actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
     let mut actions = Vec::new();
     let mut open = Vec::new();
-    for (number, begins) in events {
+    for (number, is_call) in events {
         // A read that was cut off says nothing.
         let Some(op) = outcomes[*number] else { continue };
-        if *begins {
+        if *is_call {
             actions.push((*number, Action::Call(op)));
             open.push((*number, op));
         } else {
@@ -142,54 +142,54 @@ fn actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Act
 mod tests {
     use super::*;
 
-    fn record(ops: &[Op]) -> Record {
-        let record = Record::default();
+    fn history(ops: &[Op]) -> Recorder {
+        let recorder = Recorder::default();
         for op in ops {
-            let begun = record.begin(0, None);
-            record.end(begun, *op);
+            let pending = recorder.begin(0, None);
+            recorder.end(pending, *op);
         }
-        record
+        recorder
     }
 
     #[test]
-    fn what_one_client_does_makes_sense() {
+    fn accepts_sequential_history() {
         let ops = [
             Op::Read(None),
             Op::Swapped(None, Some(1)),
-            Op::Refused(None),
+            Op::Rejected(None),
             Op::Read(Some(1)),
             Op::Swapped(Some(1), None),
         ];
-        assert!(record(&ops).check().is_ok());
+        assert!(history(&ops).check().is_ok());
     }
 
     #[test]
-    fn a_stale_read_is_found() {
+    fn detects_stale_read() {
         let ops = [Op::Swapped(None, Some(1)), Op::Swapped(Some(1), Some(2)), Op::Read(Some(1))];
-        assert!(record(&ops).check().is_err());
+        assert!(history(&ops).check().is_err());
     }
 
     #[test]
-    fn a_lost_write_is_found() {
-        assert!(record(&[Op::Swapped(None, Some(1)), Op::Read(None)]).check().is_err());
+    fn detects_lost_write() {
+        assert!(history(&[Op::Swapped(None, Some(1)), Op::Read(None)]).check().is_err());
     }
 
     #[test]
-    fn a_stale_refusal_is_found() {
-        assert!(record(&[Op::Swapped(None, Some(1)), Op::Refused(Some(1))]).check().is_err());
+    fn detects_stale_rejection() {
+        assert!(history(&[Op::Swapped(None, Some(1)), Op::Rejected(Some(1))]).check().is_err());
     }
 
     #[test]
-    fn an_unanswered_write_may_come_late_or_never_but_not_twice() {
+    fn unacknowledged_write_applies_at_most_once() {
         let unknown = Op::Unknown(None, Some(1));
-        assert!(record(&[unknown, Op::Read(None)]).check().is_ok());
-        assert!(record(&[unknown, Op::Read(None), Op::Read(Some(1))]).check().is_ok());
+        assert!(history(&[unknown, Op::Read(None)]).check().is_ok());
+        assert!(history(&[unknown, Op::Read(None), Op::Read(Some(1))]).check().is_ok());
         let twice = [unknown, Op::Swapped(Some(1), None), Op::Read(None), Op::Read(Some(1))];
-        assert!(record(&twice).check().is_err());
+        assert!(history(&twice).check().is_err());
     }
 
     #[test]
-    fn a_write_cannot_take_effect_before_it_began() {
-        assert!(record(&[Op::Read(Some(1)), Op::Swapped(None, Some(1))]).check().is_err());
+    fn detects_read_of_future_write() {
+        assert!(history(&[Op::Read(Some(1)), Op::Swapped(None, Some(1))]).check().is_err());
     }
 }

@@ -8,20 +8,20 @@ use tokio_util::sync::CancellationToken;
 
 /// A manager from its start to its death.
 #[derive(Clone)]
-pub struct Life {
+pub struct Instance {
     /// Counts the lives of this host, from 1.
-    pub number: u32,
+    pub generation: u32,
     pub replica: Replica,
     /// Cancelled by its death: whoever waits for it learns nothing any more.
-    pub died: CancellationToken,
+    pub terminated: CancellationToken,
     /// Who leads, as this manager sees it; always nobody where only replicas run.
     pub leader_state: watch::Receiver<LeaderState>,
 }
 
 /// What was last seen of a life.
 #[derive(Default)]
-pub struct Seen {
-    pub life: u32,
+pub struct ObservedState {
+    pub generation: u32,
     pub status: ReplicaStatus,
     /// Its log, so far as it is in memory.
     pub log: Vec<Entry>,
@@ -32,13 +32,13 @@ pub struct Seen {
 pub struct Host {
     pub disk: Disk,
     pub processor: Processor,
-    pub life: Option<Life>,
-    pub lives: u32,
+    pub instance: Option<Instance>,
+    pub start_count: u32,
     /// The life that has the power, from before it is open; 0: none.
     pub powered: u32,
     /// By how much its wall clock is wrong, nanoseconds.
     pub skew: i64,
-    pub seen: Seen,
+    pub observed: ObservedState,
 }
 
 /// Its name, 1 and up.
@@ -51,12 +51,12 @@ pub fn addr(host: usize) -> String {
 }
 
 /// The host at an address made by [`addr`].
-pub fn of_addr(addr: &str) -> Option<usize> {
+pub fn index_from_addr(addr: &str) -> Option<usize> {
     let digits = addr.strip_prefix('n')?.strip_suffix(":2377")?;
     digits.parse::<usize>().ok()?.checked_sub(1)
 }
 
 /// The host of a name made by [`node_id`].
-pub fn of_node(node_id: &str) -> Option<usize> {
+pub fn index_from_node_id(node_id: &str) -> Option<usize> {
     node_id.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1)
 }

@@ -5,31 +5,31 @@
 //! speed: time here is simulated.
 
 mod agent;
-mod chance;
+mod cli;
 mod client;
-mod command;
 mod conditions;
-mod disk_pace;
+mod disk_latency;
 mod fault;
 mod history;
 mod host;
-mod law;
+mod invariant;
+mod lifecycle;
 mod membership;
 mod network;
 mod operator;
-mod power;
+mod parallel;
+mod rng;
 mod scenario;
-mod spread;
 mod trace;
 mod world;
 
 use std::process::ExitCode;
 
-use command::Options;
+use cli::Options;
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let options = match Options::parse(&words, &scenario::known()) {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let options = match Options::parse(&args, &scenario::list()) {
         Ok(options) => options,
         Err(reason) => {
             eprintln!("swarm-sim: {reason}");
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     };
     let passed = match options.seeds {
         1 => scenario::run_one(&options),
-        _ => spread::run_all(&options),
+        _ => parallel::run_all(&options),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

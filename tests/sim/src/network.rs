@@ -10,37 +10,37 @@ use swarm_raft_store::{ChunkStream, Member, RaftRpc, Transport, TransportError, 
 use tokio::sync::oneshot;
 use tokio_stream::StreamExt;
 
-use crate::host::{addr, node_id, of_addr};
+use crate::host::{addr, index_from_addr, node_id};
 use crate::world::World;
 
 /// Probability that a cut link refuses a message at once, as a router without a way does. Otherwise the message is lost.
-const REFUSED: f64 = 0.3;
+const REJECT_PROBABILITY: f64 = 0.3;
 
-enum Fate {
+enum Delivery {
     Arrives(Duration),
     Lost,
     /// A router on the way refuses it.
-    Refused(Duration),
+    Rejected(Duration),
 }
 
 impl World {
-    fn fate(&self, from: usize, to: usize) -> Fate {
+    fn plan_delivery(&self, from: usize, to: usize) -> Delivery {
         let conditions = self.conditions().clone();
-        self.draw(|random| {
-            let (least, most) = conditions.usual;
-            let took = if random.random_bool(conditions.spike) {
-                random.random_range(most..=most + conditions.longest.as_millis() as u64)
+        self.with_rng(|rng| {
+            let (min, max) = conditions.latency_ms;
+            let latency = if rng.random_bool(conditions.spike) {
+                rng.random_range(max..=max + conditions.max_spike.as_millis() as u64)
             } else {
-                random.random_range(least..=most)
+                rng.random_range(min..=max)
             };
-            let took = Duration::from_millis(took);
+            let latency = Duration::from_millis(latency);
             let is_cut = conditions.cut.contains(&(from, to));
-            if is_cut && random.random_bool(REFUSED) {
-                Fate::Refused(took)
-            } else if is_cut || random.random_bool(conditions.loss) {
-                Fate::Lost
+            if is_cut && rng.random_bool(REJECT_PROBABILITY) {
+                Delivery::Rejected(latency)
+            } else if is_cut || rng.random_bool(conditions.loss) {
+                Delivery::Lost
             } else {
-                Fate::Arrives(took)
+                Delivery::Arrives(latency)
             }
         })
     }
@@ -50,11 +50,11 @@ impl World {
 pub struct Link {
     pub world: Arc<World>,
     pub host: usize,
-    pub life: u32,
+    pub generation: u32,
 }
 
-type Answer = Result<Vec<u8>, TransportError>;
-type Carried<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
+type RpcResult = Result<Vec<u8>, TransportError>;
+type RpcFuture<'a> = Pin<Box<dyn Future<Output = RpcResult> + Send + 'a>>;
 
 enum Payload {
     Call(RaftRpc, Vec<u8>),
@@ -62,82 +62,90 @@ enum Payload {
 }
 
 impl Transport for Link {
-    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> Carried<'a> {
-        if let Some(said) = simulation::read(rpc, &body)
-            && self.lives()
+    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> RpcFuture<'a> {
+        if let Some(summary) = simulation::summarize_rpc(rpc, &body)
+            && self.is_powered()
         {
-            self.world.hear(&said);
+            self.world.observe_rpc(&summary);
             let from = node_id(self.host);
-            self.world.trace.note(format!("{from} to {}: {}", target.node_id, said.words));
+            self.world
+                .trace
+                .record(format!("{from} to {}: {}", target.node_id, summary.description));
         }
-        Box::pin(self.carry(target, Payload::Call(rpc, body)))
+        Box::pin(self.send(target, Payload::Call(rpc, body)))
     }
 
-    fn install_snapshot<'a>(&'a self, target: &'a Member, chunks: ChunkStream) -> Carried<'a> {
+    fn install_snapshot<'a>(&'a self, target: &'a Member, chunks: ChunkStream) -> RpcFuture<'a> {
         Box::pin(async move {
-            let mut whole: Vec<Vec<u8>> = chunks.filter_map(Result::ok).collect().await;
+            let mut parts: Vec<Vec<u8>> = chunks.filter_map(Result::ok).collect().await;
             // A connection may break in the middle.
             if self.world.chance(0.1) {
-                let kept = self.world.draw(|random| random.random_range(0..whole.len()));
-                whole.truncate(kept);
+                let len = self.world.with_rng(|rng| rng.random_range(0..parts.len()));
+                parts.truncate(len);
             }
-            self.world.trace.note(format!(
+            self.world.trace.record(format!(
                 "{} to {}: a snapshot in {} parts",
                 node_id(self.host),
                 target.node_id,
-                whole.len()
+                parts.len()
             ));
-            self.carry(target, Payload::Snapshot(whole)).await
+            self.send(target, Payload::Snapshot(parts)).await
         })
     }
 }
 
 /// When a call without an answer fails: after this time without a sign of life, connections are closed, as `swarm-ca` sets
 /// them up.
-const GIVEN_UP: Duration = Duration::from_secs(5);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-async fn lost(to: usize) -> Answer {
-    tokio::time::sleep(GIVEN_UP).await;
+async fn time_out(to: usize) -> RpcResult {
+    tokio::time::sleep(KEEPALIVE_TIMEOUT).await;
     unreachable(to, "the connection is dead")
 }
 
-fn unreachable(to: usize, reason: &str) -> Answer {
+fn unreachable(to: usize, reason: &str) -> RpcResult {
     Err(TransportError::Unreachable { addr: addr(to), reason: reason.to_owned() })
 }
 
 impl Link {
-    fn lives(&self) -> bool {
-        self.world.is_powered(self.host, self.life)
+    fn is_powered(&self) -> bool {
+        self.world.is_powered(self.host, self.generation)
     }
 
-    async fn carry(&self, target: &Member, payload: Payload) -> Answer {
-        let Some(to) = of_addr(&target.addr) else { return std::future::pending().await };
-        if !self.lives() {
-            return lost(to).await;
+    async fn send(&self, target: &Member, payload: Payload) -> RpcResult {
+        let Some(to) = index_from_addr(&target.addr) else { return std::future::pending().await };
+        if !self.is_powered() {
+            return time_out(to).await;
         }
-        let took = match self.world.fate(self.host, to) {
-            Fate::Lost => return lost(to).await,
-            Fate::Refused(took) => {
-                tokio::time::sleep(took).await;
+        let latency = match self.world.plan_delivery(self.host, to) {
+            Delivery::Lost => return time_out(to).await,
+            Delivery::Rejected(latency) => {
+                tokio::time::sleep(latency).await;
                 return unreachable(to, "no way there");
             }
-            Fate::Arrives(took) => took,
+            Delivery::Arrives(latency) => latency,
         };
-        let repeat = self.world.conditions().repeat;
+        let duplication = self.world.conditions().duplication;
         if let Payload::Call(rpc, body) = &payload
-            && self.world.chance(repeat)
+            && self.world.chance(duplication)
         {
-            let again = took + self.world.millis(1..400);
+            let duplicate_latency = latency + self.world.millis(1..400);
             let copy = Payload::Call(*rpc, body.clone());
-            tokio::spawn(deliver(Arc::clone(&self.world), (self.host, to), copy, again, None));
+            tokio::spawn(deliver(
+                Arc::clone(&self.world),
+                (self.host, to),
+                copy,
+                duplicate_latency,
+                None,
+            ));
         }
-        let (answered, answer) = oneshot::channel();
+        let (reply_tx, response) = oneshot::channel();
         // Once sent, it is on its way, whoever still waits for the answer.
-        let way = (self.host, to);
-        tokio::spawn(deliver(Arc::clone(&self.world), way, payload, took, Some(answered)));
-        match answer.await {
-            Ok(answer) => answer,
-            Err(_) => lost(to).await,
+        let route = (self.host, to);
+        tokio::spawn(deliver(Arc::clone(&self.world), route, payload, latency, Some(reply_tx)));
+        match response.await {
+            Ok(response) => response,
+            Err(_) => time_out(to).await,
         }
     }
 }
@@ -146,32 +154,32 @@ async fn deliver(
     world: Arc<World>,
     (from, to): (usize, usize),
     payload: Payload,
-    took: Duration,
-    answered: Option<oneshot::Sender<Answer>>,
+    latency: Duration,
+    reply_tx: Option<oneshot::Sender<RpcResult>>,
 ) {
-    tokio::time::sleep(took + world.late(to)).await;
-    let answer = match world.life(to) {
+    tokio::time::sleep(latency + world.cpu_delay(to)).await;
+    let response = match world.instance(to) {
         None => unreachable(to, "connection refused"),
-        Some(life) => {
-            let answer = match payload {
-                Payload::Call(rpc, body) => life.replica.handle(rpc, &body).await,
+        Some(instance) => {
+            let response = match payload {
+                Payload::Call(rpc, body) => instance.replica.handle(rpc, &body).await,
                 Payload::Snapshot(chunks) => {
                     let chunks = tokio_stream::iter(chunks.into_iter().map(Ok));
-                    life.replica.handle_snapshot(Box::pin(chunks)).await
+                    instance.replica.handle_snapshot(Box::pin(chunks)).await
                 }
             };
-            if life.died.is_cancelled() {
+            if instance.terminated.is_cancelled() {
                 return;
             }
-            world.look(to);
-            answer.map_err(|e| TransportError::Failed { addr: addr(to), reason: e.to_string() })
+            world.observe(to);
+            response.map_err(|e| TransportError::Failed { addr: addr(to), reason: e.to_string() })
         }
     };
-    let Some(answered) = answered else { return };
-    if let Fate::Arrives(took) = world.fate(to, from) {
-        tokio::time::sleep(took + world.late(from)).await;
-        world.look(from);
+    let Some(reply_tx) = reply_tx else { return };
+    if let Delivery::Arrives(latency) = world.plan_delivery(to, from) {
+        tokio::time::sleep(latency + world.cpu_delay(from)).await;
+        world.observe(from);
         // Whoever asked may have given up.
-        let _ = answered.send(answer);
+        let _ = reply_tx.send(response);
     }
 }

@@ -20,55 +20,62 @@ use crate::world::World;
 
 /// What kind of services the operator likes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taste {
+pub enum Workload {
     /// A few small ones that run anywhere.
-    Plain,
+    Simple,
     /// Many, each hard to please in its own way, and nodes that are drained and opened again.
-    Picky,
+    Constrained,
 }
 
-impl Taste {
+impl Workload {
     /// Services, and the most replicas of each.
     fn sizes(self) -> (usize, u64) {
         match self {
-            Self::Plain => (4, 4),
-            Self::Picky => (24, 30),
+            Self::Simple => (4, 4),
+            Self::Constrained => (24, 30),
         }
     }
 }
 
 /// Works until told to stop.
-pub async fn run(world: Arc<World>, taste: Taste, stop: CancellationToken) {
+pub async fn run(world: Arc<World>, workload: Workload, stop: CancellationToken) {
     let mut count = 0_u64;
     while !stop.is_cancelled() {
-        let pause = match taste {
-            Taste::Plain => world.millis(300..3000),
-            Taste::Picky => world.millis(50..400),
+        let delay = match workload {
+            Workload::Simple => world.millis(300..3000),
+            Workload::Constrained => world.millis(50..400),
         };
-        stop.run_until_cancelled(tokio::time::sleep(pause)).await;
-        let Some((host, life)) = world.leader() else { continue };
+        stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+        let Some((host, instance)) = world.leader() else { continue };
         count += 1;
-        let store = life.replica.store();
-        let managers = Managers::Replicated(life.replica.clone());
+        let store = instance.replica.store();
+        let managers = Managers::Replicated(instance.replica.clone());
         let control = Control::new(store, managers, world.clock(host));
-        let act = life.died.run_until_cancelled(act(&world, &control, taste, count));
-        let words = match act.await {
-            Some(Ok(words)) => words,
+        let action = instance
+            .terminated
+            .run_until_cancelled(random_action(&world, &control, workload, count));
+        let message = match action.await {
+            Some(Ok(message)) => message,
             Some(Err(status)) => format!("is refused: {}", status.message()),
             None => "hears nothing".to_owned(),
         };
-        world.trace.note(format!("operator {words}"));
+        world.trace.record(format!("operator {message}"));
     }
 }
 
-async fn act(world: &World, control: &Control, taste: Taste, count: u64) -> Result<String, Status> {
-    if taste == Taste::Picky && world.chance(0.15) {
-        return open_or_drain(world, control).await;
+async fn random_action(
+    world: &World,
+    control: &Control,
+    workload: Workload,
+    count: u64,
+) -> Result<String, Status> {
+    if workload == Workload::Constrained && world.chance(0.15) {
+        return toggle_drain(world, control).await;
     }
-    let (services, most) = taste.sizes();
-    let (number, replicas, what) = world.draw(|random| {
-        let number = random.random_range(0..services);
-        (number, random.random_range(0..=most), random.random_range(0..10))
+    let (services, max_replicas) = workload.sizes();
+    let (number, replicas, choice) = world.with_rng(|rng| {
+        let number = rng.random_range(0..services);
+        (number, rng.random_range(0..=max_replicas), rng.random_range(0..10))
     });
     let name = format!("s{number}");
     let list =
@@ -78,8 +85,8 @@ async fn act(world: &World, control: &Control, taste: Taste, count: u64) -> Resu
     };
     let Some(service) = list.services.iter().find(named) else {
         let mut spec = spec(&name, replicas, count);
-        if taste == Taste::Picky {
-            demand(&mut spec, number);
+        if workload == Workload::Constrained {
+            add_constraints(&mut spec, number);
         }
         let spec = Some(spec);
         let mut request = Request::new(CreateServiceRequest { spec, registry_auth: None });
@@ -89,7 +96,7 @@ async fn act(world: &World, control: &Control, taste: Taste, count: u64) -> Resu
         control.create_service(request).await?;
         return Ok(format!("creates {name} with {replicas}"));
     };
-    if what == 0 {
+    if choice == 0 {
         control
             .remove_service(Request::new(RemoveServiceRequest { service: name.clone() }))
             .await?;
@@ -97,7 +104,7 @@ async fn act(world: &World, control: &Control, taste: Taste, count: u64) -> Resu
     }
     let mut changed = service.spec.clone().unwrap_or_default();
     changed.mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
-    if what < 4
+    if choice < 4
         && let Some(task) = changed.task.as_mut()
     {
         task.force_update += 1;
@@ -107,18 +114,18 @@ async fn act(world: &World, control: &Control, taste: Taste, count: u64) -> Resu
     let request =
         UpdateServiceRequest { service_id, version, spec: Some(changed), ..Default::default() };
     control.update_service(Request::new(request)).await?;
-    Ok(format!("changes {name} to {replicas}{}", if what < 4 { ", all new" } else { "" }))
+    Ok(format!("changes {name} to {replicas}{}", if choice < 4 { ", all new" } else { "" }))
 }
 
 /// Drains a worker, or opens one that was drained. Most are open.
-async fn open_or_drain(world: &World, control: &Control) -> Result<String, Status> {
+async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status> {
     let nodes =
         control.list_nodes(Request::new(ListNodesRequest::default())).await?.into_inner().nodes;
     let workers: Vec<Node> = nodes.into_iter().filter(|n| n.role() == NodeRole::Worker).collect();
     let drained =
         |n: &&Node| n.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Drain);
-    let at = world.draw(|random| random.random_range(0..workers.len().max(1)));
-    let Some(node) = workers.iter().find(drained).or_else(|| workers.get(at)) else {
+    let index = world.with_rng(|rng| rng.random_range(0..workers.len().max(1)));
+    let Some(node) = workers.iter().find(drained).or_else(|| workers.get(index)) else {
         return Ok("finds no worker".to_owned());
     };
     let mut spec = node.spec.clone().unwrap_or_default();
@@ -131,7 +138,7 @@ async fn open_or_drain(world: &World, control: &Control) -> Result<String, Statu
 }
 
 /// Something that not every node has, or has only once.
-fn demand(spec: &mut ServiceSpec, number: usize) {
+fn add_constraints(spec: &mut ServiceSpec, number: usize) {
     let fast = UpdateConfig {
         parallelism: 8,
         monitor: Some(prost_types::Duration { seconds: 1, nanos: 0 }),

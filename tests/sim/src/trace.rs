@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Lines shown when a law is broken.
-const KEPT: usize = 60;
+const TAIL_LEN: usize = 60;
 
 /// What was noted so far.
 pub struct Trace {
@@ -35,7 +35,7 @@ impl Trace {
     }
 
     /// Notes an event.
-    pub fn note(&self, event: impl AsRef<str>) {
+    pub fn record(&self, event: impl AsRef<str>) {
         let line = format!("{:>6} {}", self.now(), event.as_ref());
         if self.verbose {
             println!("{line}");
@@ -43,20 +43,20 @@ impl Trace {
         let mut inner = self.inner.lock();
         line.hash(&mut inner.hasher);
         inner.count += 1;
-        if inner.last.len() == KEPT {
+        if inner.last.len() == TAIL_LEN {
             inner.last.pop_front();
         }
         inner.last.push_back(line);
     }
 
     /// How many events there were, and a number that differs if any of them does.
-    pub fn sum(&self) -> (u64, u64) {
+    pub fn digest(&self) -> (u64, u64) {
         let inner = self.inner.lock();
         (inner.count, inner.hasher.finish())
     }
 
     /// The last events, oldest first.
-    pub fn last(&self) -> Vec<String> {
+    pub fn tail(&self) -> Vec<String> {
         let inner = self.inner.lock();
         inner.last.iter().cloned().collect()
     }

@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::conditions::Conditions;
-use crate::disk_pace::DiskPace;
-use crate::host::{Host, Life, Seen, addr, node_id};
-use crate::law::{Laws, Look};
+use crate::disk_latency::DiskLatency;
+use crate::host::{Host, Instance, ObservedState, addr, node_id};
+use crate::invariant::{Invariants, Observation};
 use crate::trace::Trace;
 
 /// The wall clock when a run starts, nanoseconds since the epoch.
@@ -29,7 +29,7 @@ pub struct Settings {
     pub hosts: usize,
     pub snapshot_every: u64,
     pub election: (Duration, Duration),
-    pub disk_pace: DiskPace,
+    pub disk_latency: DiskLatency,
     /// Whether the disks lie about what is synced.
     pub lying_disks: bool,
     /// Whether whole managers run, or only their replicas.
@@ -43,8 +43,8 @@ impl Default for Settings {
         Self {
             hosts: 5,
             snapshot_every: 40,
-            election: ReplicaConfig::ELECTION,
-            disk_pace: DiskPace::default(),
+            election: ReplicaConfig::ELECTION_TIMEOUT,
+            disk_latency: DiskLatency::default(),
             lying_disks: false,
             managers: false,
             skew: Duration::from_secs(3600),
@@ -54,71 +54,71 @@ impl Default for Settings {
 
 impl Settings {
     /// An empty disk.
-    pub fn disk(&self, random: &mut StdRng) -> Disk {
-        let disk = Disk::new(self.disk_pace.draw(random));
-        if self.lying_disks { disk.lying() } else { disk }
+    pub fn disk(&self, rng: &mut StdRng) -> Disk {
+        let disk = Disk::new(self.disk_latency.sampler(rng));
+        if self.lying_disks { disk.ignoring_sync() } else { disk }
     }
 }
 
 pub struct World {
     pub trace: Trace,
     pub settings: Settings,
-    random: Mutex<StdRng>,
+    rng: Mutex<StdRng>,
     conditions: Mutex<Conditions>,
     pub hosts: Mutex<Vec<Host>>,
-    pub laws: Mutex<Laws>,
-    broken: Mutex<Option<String>>,
+    pub invariants: Mutex<Invariants>,
+    violation: Mutex<Option<String>>,
     /// Whether agents and tasks fail.
-    troubled: AtomicBool,
+    faults_enabled: AtomicBool,
     /// Hosts whose managers have given up.
-    pub given_up:
+    pub failed_hosts:
         (mpsc::UnboundedSender<usize>, tokio::sync::Mutex<mpsc::UnboundedReceiver<usize>>),
     /// Cancelled once a law is broken.
-    pub over: CancellationToken,
+    pub aborted: CancellationToken,
 }
 
 impl World {
     pub fn new(seed: u64, settings: Settings, verbose: bool) -> Arc<World> {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let skew = i64::try_from(settings.skew.as_nanos()).unwrap_or(i64::MAX);
         let hosts = (0..settings.hosts).map(|_| Host {
-            disk: settings.disk(&mut random),
+            disk: settings.disk(&mut rng),
             processor: Processor::default(),
-            life: None,
-            lives: 0,
+            instance: None,
+            start_count: 0,
             powered: 0,
-            skew: random.random_range(-skew..=skew),
-            seen: Seen::default(),
+            skew: rng.random_range(-skew..=skew),
+            observed: ObservedState::default(),
         });
         let hosts = hosts.collect();
-        let (sender, given_up) = mpsc::unbounded_channel();
+        let (sender, failed_hosts) = mpsc::unbounded_channel();
         Arc::new(World {
             trace: Trace::new(verbose),
             settings,
-            random: Mutex::new(random),
+            rng: Mutex::new(rng),
             conditions: Mutex::default(),
             hosts: Mutex::new(hosts),
-            laws: Mutex::default(),
-            broken: Mutex::default(),
-            troubled: AtomicBool::new(false),
-            given_up: (sender, tokio::sync::Mutex::new(given_up)),
-            over: CancellationToken::new(),
+            invariants: Mutex::default(),
+            violation: Mutex::default(),
+            faults_enabled: AtomicBool::new(false),
+            failed_hosts: (sender, tokio::sync::Mutex::new(failed_hosts)),
+            aborted: CancellationToken::new(),
         })
     }
 
     /// Draws from the run's randomness.
-    pub fn draw<T>(&self, draw: impl FnOnce(&mut StdRng) -> T) -> T {
-        draw(&mut self.random.lock())
+    pub fn with_rng<T>(&self, with_rng: impl FnOnce(&mut StdRng) -> T) -> T {
+        with_rng(&mut self.rng.lock())
     }
 
     /// Whether something happens that has this probability.
     pub fn chance(&self, probability: f64) -> bool {
-        self.draw(|random| random.random_bool(probability))
+        self.with_rng(|rng| rng.random_bool(probability))
     }
 
     /// A number of milliseconds.
     pub fn millis(&self, range: std::ops::Range<u64>) -> Duration {
-        Duration::from_millis(self.draw(|random| random.random_range(range)))
+        Duration::from_millis(self.with_rng(|rng| rng.random_range(range)))
     }
 
     /// How the network is now.
@@ -140,17 +140,17 @@ impl World {
     }
 
     /// Whether agents and tasks are to fail now and then.
-    pub fn troubled(&self) -> bool {
-        self.troubled.load(Ordering::Relaxed)
+    pub fn faults_enabled(&self) -> bool {
+        self.faults_enabled.load(Ordering::Relaxed)
     }
 
-    pub fn trouble(&self, troubled: bool) {
-        self.troubled.store(troubled, Ordering::Relaxed);
+    pub fn set_faults_enabled(&self, faults_enabled: bool) {
+        self.faults_enabled.store(faults_enabled, Ordering::Relaxed);
     }
 
     /// The next host whose manager has given up.
-    pub async fn next_given_up(&self) -> usize {
-        match self.given_up.1.lock().await.recv().await {
+    pub async fn next_failed_host(&self) -> usize {
+        match self.failed_hosts.1.lock().await.recv().await {
             Some(host) => host,
             // The sender is part of the world.
             None => std::future::pending().await,
@@ -158,34 +158,37 @@ impl World {
     }
 
     /// The manager that runs on a host.
-    pub fn life(&self, host: usize) -> Option<Life> {
-        self.hosts.lock()[host].life.clone()
+    pub fn instance(&self, host: usize) -> Option<Instance> {
+        self.hosts.lock()[host].instance.clone()
     }
 
     /// How late a host does what it does.
-    pub fn late(&self, host: usize) -> Duration {
-        self.hosts.lock()[host].processor.late()
+    pub fn cpu_delay(&self, host: usize) -> Duration {
+        self.hosts.lock()[host].processor.wakeup_delay()
     }
 
     /// Whether this life of a host has not lost its power.
-    pub fn is_powered(&self, host: usize, life: u32) -> bool {
-        self.hosts.lock()[host].powered == life
+    pub fn is_powered(&self, host: usize, generation: u32) -> bool {
+        self.hosts.lock()[host].powered == generation
     }
 
     /// Hosts whose manager runs.
-    pub fn up(&self) -> Vec<usize> {
+    pub fn running_hosts(&self) -> Vec<usize> {
         let hosts = self.hosts.lock();
-        (0..hosts.len()).filter(|host| hosts[*host].life.is_some()).collect()
+        (0..hosts.len()).filter(|host| hosts[*host].instance.is_some()).collect()
     }
 
     /// The host that leads the highest term, as it believes itself.
-    pub fn leader(&self) -> Option<(usize, Life)> {
-        let lives = self.up().into_iter().filter_map(|host| Some((host, self.life(host)?)));
-        let leading = lives.filter_map(|(host, life)| {
-            let status = life.replica.status().filter(|status| status.leads)?;
-            Some((status.core_term, host, life))
+    pub fn leader(&self) -> Option<(usize, Instance)> {
+        let instances =
+            self.running_hosts().into_iter().filter_map(|host| Some((host, self.instance(host)?)));
+        let leading = instances.filter_map(|(host, instance)| {
+            let status = instance.replica.status().filter(|status| status.is_leader)?;
+            Some((status.core_term, host, instance))
         });
-        leading.max_by_key(|(term, host, _)| (*term, *host)).map(|(_, host, life)| (host, life))
+        leading
+            .max_by_key(|(term, host, _)| (*term, *host))
+            .map(|(_, host, instance)| (host, instance))
     }
 
     /// The replica's member entry, once it has an id.
@@ -195,83 +198,87 @@ impl World {
     }
 
     /// Checks what a host shows against the laws.
-    pub fn look(&self, host: usize) {
+    pub fn observe(&self, host: usize) {
         let mut hosts = self.hosts.lock();
-        let Host { life: Some(life), seen, .. } = &mut hosts[host] else { return };
-        let Some(status) = life.replica.status() else { return };
-        let view = life.replica.store().view();
-        let fresh_life = seen.life != life.number;
-        if !fresh_life && seen.status == status && seen.version == view.version() {
+        let Host { instance: Some(instance), observed, .. } = &mut hosts[host] else { return };
+        let Some(status) = instance.replica.status() else { return };
+        let view = instance.replica.store().view();
+        let restarted = observed.generation != instance.generation;
+        if !restarted && observed.status == status && observed.version == view.version() {
             return;
         }
-        if fresh_life {
-            *seen = Seen { life: life.number, ..Seen::default() };
+        if restarted {
+            *observed =
+                ObservedState { generation: instance.generation, ..ObservedState::default() };
         }
-        let fresh = renew(seen, &life.replica);
-        let digest = (fresh_life || seen.version != view.version()).then(|| digest(&view));
-        let look = Look {
+        let first_new = refresh_log(observed, &instance.replica);
+        let digest = (restarted || observed.version != view.version()).then(|| digest(&view));
+        let obs = Observation {
             host,
-            before: seen,
+            before: observed,
             status: &status,
-            fresh: &seen.log[fresh..],
+            new_entries: &observed.log[first_new..],
             view: &view,
             digest,
         };
-        let outcome = self.laws.lock().look(&look);
-        if fresh_life || seen.status.leads != status.leads || seen.status.voters != status.voters {
-            let Look { status, .. } = &look;
-            self.trace.note(format!("{} {status:?}", node_id(host)));
+        let outcome = self.invariants.lock().observe(&obs);
+        if restarted
+            || observed.status.is_leader != status.is_leader
+            || observed.status.voters != status.voters
+        {
+            let Observation { status, .. } = &obs;
+            self.trace.record(format!("{} {status:?}", node_id(host)));
         }
-        seen.status = status;
-        seen.version = view.version();
+        observed.status = status;
+        observed.version = view.version();
         drop(hosts);
         if let Err(reason) = outcome {
-            self.break_law(reason);
+            self.report_violation(reason);
         }
     }
 
     /// Checks a message against the laws.
-    pub fn hear(&self, said: &swarm_raft_store::simulation::RpcSummary) {
-        if let Err(reason) = self.laws.lock().hear(said) {
-            self.break_law(reason);
+    pub fn observe_rpc(&self, rpc: &swarm_raft_store::simulation::RpcSummary) {
+        if let Err(reason) = self.invariants.lock().observe_rpc(rpc) {
+            self.report_violation(reason);
         }
     }
 
     /// Ends the run: this must never happen.
-    pub fn break_law(&self, reason: String) {
-        self.trace.note(format!("VIOLATION {reason}"));
-        self.broken.lock().get_or_insert(reason);
-        self.over.cancel();
+    pub fn report_violation(&self, reason: String) {
+        self.trace.record(format!("VIOLATION {reason}"));
+        self.violation.lock().get_or_insert(reason);
+        self.aborted.cancel();
     }
 
     /// Why the run failed, if it did.
     pub fn violation(&self) -> Option<String> {
-        self.broken.lock().clone()
+        self.violation.lock().clone()
     }
 
     /// Version and digest of the tables of each host that runs.
     pub fn states(&self) -> Vec<(usize, u64, u64)> {
         let state = |host: usize| {
-            let view = self.life(host)?.replica.store().view();
+            let view = self.instance(host)?.replica.store().view();
             Some((host, view.version(), digest(&view)))
         };
-        self.up().into_iter().filter_map(state).collect()
+        self.running_hosts().into_iter().filter_map(state).collect()
     }
 }
 
 /// Brings the picture of a log up to date; where what is new in it begins.
-fn renew(seen: &mut Seen, replica: &Replica) -> usize {
+fn refresh_log(observed: &mut ObservedState, replica: &Replica) -> usize {
     let first = replica.entries_from(0).first().map_or(u64::MAX, |entry| entry.index);
-    if let Some(last) = seen.log.last().copied() {
+    if let Some(last) = observed.log.last().copied() {
         let newer = replica.entries_from(last.index);
         if newer.first() == Some(&last) {
-            let known = seen.log.len();
-            seen.log.extend_from_slice(&newer[1..]);
-            let gone = seen.log.iter().take_while(|entry| entry.index < first).count();
-            seen.log.drain(..gone);
-            return known.saturating_sub(gone);
+            let old_len = observed.log.len();
+            observed.log.extend_from_slice(&newer[1..]);
+            let purged = observed.log.iter().take_while(|entry| entry.index < first).count();
+            observed.log.drain(..purged);
+            return old_len.saturating_sub(purged);
         }
     }
-    seen.log = replica.entries_from(0);
+    observed.log = replica.entries_from(0);
     0
 }

@@ -11,27 +11,27 @@ pub fn shape(value: &Value) -> Value {
         Value::Null => "null".into(),
         Value::Bool(_) => "boolean".into(),
         Value::Number(_) => "number".into(),
-        Value::String(text) => format_of(text).into(),
+        Value::String(text) => string_format(text).into(),
         Value::Array(items) => {
-            let covering = items.iter().map(shape).reduce(cover);
-            Value::Array(covering.into_iter().collect())
+            let merged = items.iter().map(shape).reduce(merge);
+            Value::Array(merged.into_iter().collect())
         }
         Value::Object(fields) => {
-            let field = |(key, value): (&String, &Value)| (generic(key), shape(value));
+            let field = |(key, value): (&String, &Value)| (normalize_key(key), shape(value));
             fields.iter().map(field).collect::<Map<_, _>>().into()
         }
     }
 }
 
 /// Of a key that is an id, its format.
-fn generic(key: &str) -> String {
-    match format_of(key) {
+fn normalize_key(key: &str) -> String {
+    match string_format(key) {
         format @ ("id" | "long id" | "digest") => format.to_owned(),
         _ => key.to_owned(),
     }
 }
 
-fn format_of(text: &str) -> &'static str {
+fn string_format(text: &str) -> &'static str {
     let is_hex = |text: &str| text.len() == 64 && text.bytes().all(|b| b.is_ascii_hexdigit());
     let is_id = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
@@ -53,21 +53,22 @@ fn format_of(text: &str) -> &'static str {
 }
 
 /// The shape that both have.
-fn cover(a: Value, b: Value) -> Value {
+fn merge(a: Value, b: Value) -> Value {
     match (a, b) {
         (a, b) if a == b => a,
         (Value::Object(mut a), Value::Object(b)) => {
             for (key, value) in b {
-                let known = a.remove(&key);
+                let existing = a.remove(&key);
                 a.insert(
                     key,
-                    known.map_or_else(|| value.clone(), |known| cover(known, value.clone())),
+                    existing
+                        .map_or_else(|| value.clone(), |existing| merge(existing, value.clone())),
                 );
             }
             a.into()
         }
         (Value::Array(a), Value::Array(b)) => {
-            Value::Array(a.into_iter().chain(b).reduce(cover).into_iter().collect())
+            Value::Array(a.into_iter().chain(b).reduce(merge).into_iter().collect())
         }
         (Value::String(a), Value::String(b)) => {
             let all: BTreeSet<&str> = a.split('|').chain(b.split('|')).collect();
@@ -80,45 +81,47 @@ fn cover(a: Value, b: Value) -> Value {
 }
 
 /// How `ours` differs from `theirs`: a line for each key, with its path.
-pub fn differences(theirs: &Value, ours: &Value) -> Vec<String> {
-    let mut found = Vec::new();
-    compare("", theirs, ours, &mut found);
-    found
+pub fn differences(reference: &Value, actual: &Value) -> Vec<String> {
+    let mut diffs = Vec::new();
+    compare("", reference, actual, &mut diffs);
+    diffs
 }
 
-fn compare(path: &str, theirs: &Value, ours: &Value, found: &mut Vec<String>) {
-    match (theirs, ours) {
-        (Value::Object(theirs), Value::Object(ours)) => {
-            for (key, value) in theirs {
+fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String>) {
+    match (reference, actual) {
+        (Value::Object(reference), Value::Object(actual)) => {
+            for (key, value) in reference {
                 let path = format!("{path}.{key}");
-                match ours.get(key) {
-                    Some(own) => compare(&path, value, own, found),
-                    None => found.push(format!("{path}: missing")),
+                match actual.get(key) {
+                    Some(actual_value) => compare(&path, value, actual_value, diffs),
+                    None => diffs.push(format!("{path}: missing")),
                 }
             }
-            let more = ours.keys().filter(|key| !theirs.contains_key(*key));
-            found.extend(more.map(|key| format!("{path}.{key}: not there")));
+            let extra = actual.keys().filter(|key| !reference.contains_key(*key));
+            diffs.extend(extra.map(|key| format!("{path}.{key}: not there")));
         }
-        (Value::Array(theirs), Value::Array(ours)) => {
+        (Value::Array(reference), Value::Array(actual)) => {
             // One that is empty says nothing of the other.
-            if let (Some(theirs), Some(ours)) = (theirs.first(), ours.first()) {
-                compare(&format!("{path}[]"), theirs, ours, found);
+            if let (Some(reference), Some(actual)) = (reference.first(), actual.first()) {
+                compare(&format!("{path}[]"), reference, actual, diffs);
             }
         }
-        (Value::String(a), Value::String(b)) if is_alike(a, b) => {}
-        _ => found.push(format!("{path}: {} instead of {}", name(ours), name(theirs))),
+        (Value::String(a), Value::String(b)) if is_compatible(a, b) => {}
+        _ => {
+            diffs.push(format!("{path}: {} instead of {}", type_name(actual), type_name(reference)))
+        }
     }
 }
 
 /// Texts that are only text may be empty here and there; times, addresses and ids may not.
-fn is_alike(theirs: &str, ours: &str) -> bool {
+fn is_compatible(reference: &str, actual: &str) -> bool {
     let plain = |shape: &str| shape.split('|').all(|format| matches!(format, "text" | "empty"));
-    let ours: Vec<&str> = ours.split('|').collect();
-    (plain(theirs) && ours.iter().all(|format| plain(format)))
-        || theirs.split('|').any(|format| ours.contains(&format))
+    let actual: Vec<&str> = actual.split('|').collect();
+    (plain(reference) && actual.iter().all(|format| plain(format)))
+        || reference.split('|').any(|format| actual.contains(&format))
 }
 
-fn name(shape: &Value) -> &str {
+fn type_name(shape: &Value) -> &str {
     match shape {
         Value::Array(_) => "list",
         Value::Object(_) => "object",
@@ -133,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shape_has_keys_and_formats() {
+    fn shape_records_keys_and_formats() {
         let id = "a".repeat(25);
         let value = json!([
             {"At": "2026-12-20T16:54:31.18Z", "Ip": "10.0.0.1/24", "Labels": null, "Id": id},
@@ -147,17 +150,17 @@ mod tests {
     }
 
     #[test]
-    fn differences_are_told_with_their_paths() {
-        let theirs = shape(&json!({"A": [{"B": "10.0.0.1/24", "C": ""}], "D": null, "E": "x"}));
-        let ours = shape(&json!({"A": [{"B": "10.0.0.1", "F": 1}], "D": {}, "E": ""}));
-        let found = differences(&theirs, &ours);
+    fn differences_include_key_paths() {
+        let reference = shape(&json!({"A": [{"B": "10.0.0.1/24", "C": ""}], "D": null, "E": "x"}));
+        let actual = shape(&json!({"A": [{"B": "10.0.0.1", "F": 1}], "D": {}, "E": ""}));
+        let diffs = differences(&reference, &actual);
         let expected = [
             ".A[].B: address instead of subnet",
             ".A[].C: missing",
             ".A[].F: not there",
             ".D: object instead of null",
         ];
-        assert_eq!(found, expected);
-        assert!(differences(&theirs, &theirs).is_empty());
+        assert_eq!(diffs, expected);
+        assert!(differences(&reference, &reference).is_empty());
     }
 }

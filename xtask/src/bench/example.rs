@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use super::report::{Line, Report};
+use super::report::{Metric, Report};
 use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
@@ -13,10 +13,10 @@ use crate::{process, setup};
 /// report. As root.
 pub fn measure_labs(example: &str, mut report: Report) -> Result<()> {
     setup::run()?;
-    workspace::build_programs()?;
-    let programs = workspace::metadata()?.target.join("release");
+    workspace::build_release()?;
+    let bin_dir = workspace::metadata()?.target.join("release");
     measure("swarm-tests", example, &mut report, |command| {
-        command.env("SWARM_BIN_DIR", programs);
+        command.env("SWARM_BIN_DIR", bin_dir);
     })?;
     println!("\n{}", report.table());
     Ok(())
@@ -41,19 +41,19 @@ pub fn measure_with(
     report: &mut Report,
     prepare: impl FnOnce(&mut Command),
 ) -> Result<()> {
-    let chosen = ["--package", package, "--example", example, "--features", &features.join(",")];
-    process::run(cargo().args(["build", "--release", "--locked"]).args(chosen))?;
-    let program = workspace::metadata()?.target.join("release/examples").join(example);
-    let mut command = Command::new(program);
+    let selection = ["--package", package, "--example", example, "--features", &features.join(",")];
+    process::run(cargo().args(["build", "--release", "--locked"]).args(selection))?;
+    let binary = workspace::metadata()?.target.join("release/examples").join(example);
+    let mut command = Command::new(binary);
     prepare(&mut command);
     command.stdout(Stdio::piped());
-    println!("$ {}", process::line(&command));
+    println!("$ {}", process::display(&command));
     let mut child = command.spawn().context("run the measurement")?;
     let out = child.stdout.take().context("the measurement has no output")?;
     for line in BufReader::new(out).lines() {
         let line = line.context("read the measurement")?;
-        match Line::parse(&line) {
-            Some(figure) => report.add(figure),
+        match Metric::parse(&line) {
+            Some(metric) => report.add(metric),
             None => println!("{line}"),
         }
     }

@@ -9,20 +9,20 @@ use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
 /// Runs the benchmark. `words` is empty or has the duration.
-pub fn run(words: &[String]) -> Result<()> {
-    for word in words {
-        let seconds: u64 = word.parse().with_context(|| format!("invalid SECONDS {word}"))?;
+pub fn run(args: &[String]) -> Result<()> {
+    for arg in args {
+        let seconds: u64 = arg.parse().with_context(|| format!("invalid SECONDS {arg}"))?;
         ensure!(seconds > 0, "invalid SECONDS 0: must be at least 1");
     }
     if std::env::var_os("SWARM_BIN_DIR").is_some() {
         let example = ["run", "--locked", "--package", "swarm-tests", "--example", "flood", "--"];
-        return process::run(cargo().args(example).args(words));
+        return process::run(cargo().args(example).args(args));
     }
     setup::run()?;
-    workspace::build_programs()?;
-    let (programs, mut report) = (workspace::metadata()?.target.join("release"), Report::default());
+    workspace::build_release()?;
+    let (bin_dir, mut report) = (workspace::metadata()?.target.join("release"), Report::default());
     let result = example::measure("swarm-tests", "flood", &mut report, |command| {
-        command.env("SWARM_BIN_DIR", programs).args(words);
+        command.env("SWARM_BIN_DIR", bin_dir).args(args);
     });
     println!("\n{}", report.table());
     result

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use super::report::{Line, Report};
+use super::report::{Metric, Report};
 use super::system::System;
 use crate::{process, setup};
 
@@ -32,24 +32,23 @@ CMD [\"cat\", \"size\"]
 ";
 /// What the image for the registry has more than its base: as much as a large application, which cannot be compressed.
 const LAYERS: usize = 4;
-const LAYER: u64 = 250_000_000;
+const LAYER_SIZE: u64 = 250_000_000;
 const MEGABYTES: f64 = 1000.0;
 /// Where the registry listens, in the network of the node that is measured.
 const REGISTRY: &str = "localhost:5999";
 /// How long it may take to start.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The folders that are built, and whatever else is needed. They are removed at the end.
-pub struct Folder(PathBuf);
+pub struct WorkDir(PathBuf);
 
-impl Folder {
+impl WorkDir {
     /// Makes them, with the base image as `docker save` writes it.
     pub fn new() -> Result<Self> {
-        let folder =
-            Self(std::env::temp_dir().join(format!("xtask-images-{}", std::process::id())));
-        let write = |name: &str, text: &str| fs::write(folder.0.join(name), text);
+        let dir = Self(std::env::temp_dir().join(format!("xtask-images-{}", std::process::id())));
+        let write = |name: &str, text: &str| fs::write(dir.0.join(name), text);
         for part in ["small/conf", "small/source", "large"] {
-            fs::create_dir_all(folder.0.join(part))?;
+            fs::create_dir_all(dir.0.join(part))?;
         }
         write("small/Dockerfile", DOCKERFILE)?;
         write("small/conf/app.conf", "listen 80\n")?;
@@ -59,12 +58,12 @@ impl Folder {
         }
         let mut dockerfile = "FROM busybox:latest\n".to_owned();
         for number in 0..LAYERS {
-            let mut file = File::create(folder.0.join(format!("large/{number}")))?;
-            std::io::copy(&mut File::open("/dev/urandom")?.take(LAYER), &mut file)?;
+            let mut file = File::create(dir.0.join(format!("large/{number}")))?;
+            std::io::copy(&mut File::open("/dev/urandom")?.take(LAYER_SIZE), &mut file)?;
             dockerfile += &format!("COPY {number} /\n");
         }
         write("large/Dockerfile", &dockerfile)?;
-        Ok(folder)
+        Ok(dir)
     }
 
     fn path(&self, name: &str) -> String {
@@ -72,7 +71,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for WorkDir {
     fn drop(&mut self) {
         // `buildah` and `skopeo` mount a folder of each storage on itself, and leave it so.
         for storage in ["containers", "containers-2"] {
@@ -87,20 +86,20 @@ impl Drop for Folder {
 struct Registry(Child);
 
 impl Registry {
-    fn start(folder: &Folder, network: u32) -> Result<Self> {
-        let (data, file) = (folder.path("registry"), folder.path("registry.yml"));
+    fn start(dir: &WorkDir, pid: u32) -> Result<Self> {
+        let (data, file) = (dir.path("registry"), dir.path("registry.yml"));
         let _ = fs::remove_dir_all(&data);
         let storage = format!("storage: {{filesystem: {{rootdirectory: {data}}}}}");
         let text = format!("version: 0.1\n{storage}\nhttp: {{addr: '{REGISTRY}'}}\n");
         fs::write(&file, text)?;
-        let mut command = inside(network, "docker-registry");
+        let mut command = in_netns(pid, "docker-registry");
         command.args(["serve", &file]).stdout(Stdio::null()).stderr(Stdio::null());
         let registry = Self(command.spawn().context("start a registry")?);
-        let (begun, address) = (Instant::now(), format!("http://{REGISTRY}/v2/"));
-        let question = ["wget", "-q", "-O", "-", &address];
-        while !process::succeeds(inside(network, "busybox").args(question)) {
-            if begun.elapsed() > PATIENCE {
-                bail!("the registry does not answer within {} s", PATIENCE.as_secs());
+        let (start_time, address) = (Instant::now(), format!("http://{REGISTRY}/v2/"));
+        let probe = ["wget", "-q", "-O", "-", &address];
+        while !process::succeeds(in_netns(pid, "busybox").args(probe)) {
+            if start_time.elapsed() > REGISTRY_TIMEOUT {
+                bail!("the registry does not answer within {} s", REGISTRY_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -116,20 +115,20 @@ impl Drop for Registry {
 }
 
 /// A program in the network of a process.
-fn inside(network: u32, program: &str) -> Command {
+fn in_netns(pid: u32, program: &str) -> Command {
     let mut command = Command::new("nsenter");
-    command.args([&format!("--net=/proc/{network}/ns/net"), program]);
+    command.args([&format!("--net=/proc/{pid}/ns/net"), program]);
     command
 }
 
-fn seconds(mut command: Command) -> Result<f64> {
-    let begun = Instant::now();
+fn time_command(mut command: Command) -> Result<f64> {
+    let start_time = Instant::now();
     process::capture(&mut command)?;
-    Ok(begun.elapsed().as_secs_f64())
+    Ok(start_time.elapsed().as_secs_f64())
 }
 
 /// The figures of a program that builds.
-fn builds(
+fn measure_builds(
     name: &'static str,
     report: &mut Report,
     build: impl Fn(&[&str]) -> Command,
@@ -137,8 +136,8 @@ fn builds(
     // The first one reads what the others find in the memory of the machine.
     process::capture(&mut build(&["--no-cache"]))?;
     let mut add = |measure: &str, flags: &[&str]| -> Result<()> {
-        let values: Result<_> = (0..BUILDS).map(|_| seconds(build(flags))).collect();
-        report.add(Line::of(name, measure, "s", values?));
+        let values: Result<_> = (0..BUILDS).map(|_| time_command(build(flags))).collect();
+        report.add(Metric::for_system(name, measure, "s", values?));
         Ok(())
     };
     add("build of 12 steps", &["--no-cache"])?;
@@ -146,41 +145,41 @@ fn builds(
 }
 
 /// Adds the figures of the first node.
-pub fn measure(system: &dyn System, folder: &Folder, report: &mut Report) -> Result<()> {
+pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Result<()> {
     let host = format!("unix://{}", system.docker_socket()?.display());
-    let docker = |words: &[&str]| {
+    let docker = |args: &[&str]| {
         let mut command = Command::new("docker");
-        command.args(["--host", &host]).args(words).env("DOCKER_BUILDKIT", "0");
+        command.args(["--host", &host]).args(args).env("DOCKER_BUILDKIT", "0");
         command
     };
-    let (small, large) = (folder.path("small"), folder.path("large"));
-    builds(system.name(), report, |flags| {
+    let (small, large) = (dir.path("small"), dir.path("large"));
+    measure_builds(system.name(), report, |flags| {
         docker(&[&["build", "-q", "-t", "small"], flags, &[&small]].concat())
     })?;
     let image = format!("{REGISTRY}/large");
     process::capture(&mut docker(&["build", "-q", "-t", &image, &large]))?;
-    let _registry = Registry::start(folder, system.daemon()?)?;
-    let push = seconds(docker(&["push", &image]))?;
+    let _registry = Registry::start(dir, system.daemon()?)?;
+    let push = time_command(docker(&["push", &image]))?;
     process::capture(&mut docker(&["rmi", &image]))?;
     process::capture(&mut docker(&["builder", "prune", "-af"]))?;
-    let pull = seconds(docker(&["pull", &image]))?;
-    speeds(system.name(), report, push, pull);
+    let pull = time_command(docker(&["pull", &image]))?;
+    report_throughput(system.name(), report, push, pull);
     Ok(())
 }
 
-fn speeds(name: &'static str, report: &mut Report, push: f64, pull: f64) {
-    report.add(Line::of(name, "push of 1 GB", "MB/s", vec![MEGABYTES / push]));
-    report.add(Line::of(name, "pull of 1 GB", "MB/s", vec![MEGABYTES / pull]));
+fn report_throughput(name: &'static str, report: &mut Report, push: f64, pull: f64) {
+    report.add(Metric::for_system(name, "push of 1 GB", "MB/s", vec![MEGABYTES / push]));
+    report.add(Metric::for_system(name, "pull of 1 GB", "MB/s", vec![MEGABYTES / pull]));
 }
 
 /// Adds the figures of `buildah` and `skopeo`, which need no daemon. `base` is an archive of the base image.
-pub fn measure_others(base: &str, folder: &Folder, report: &mut Report) -> Result<()> {
+pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Result<()> {
     let missing: Vec<&str> =
         ["buildah", "skopeo"].into_iter().filter(|name| !process::is_installed(name)).collect();
     if !missing.is_empty() {
         setup::install(&missing)?;
     }
-    let (root, run) = (folder.path("containers"), folder.path("run"));
+    let (root, run) = (dir.path("containers"), dir.path("run"));
     let stored = |image: &str| format!("containers-storage:[overlay@{root}+{run}]{image}");
     // A pull fetches only layers that are not there yet.
     let empty = |image: &str| format!("containers-storage:[overlay@{root}-2+{run}-2]{image}");
@@ -199,13 +198,13 @@ pub fn measure_others(base: &str, folder: &Folder, report: &mut Report) -> Resul
         command.args(["-t", image]).args(flags).arg(path);
         command
     };
-    let (small, large) = (folder.path("small"), folder.path("large"));
-    builds("buildah", report, |flags| buildah(flags, "small", &small))?;
+    let (small, large) = (dir.path("small"), dir.path("large"));
+    measure_builds("buildah", report, |flags| buildah(flags, "small", &small))?;
     process::capture(&mut buildah(&[], "large", &large))?;
-    let _registry = Registry::start(folder, std::process::id())?;
-    let (here, there) = (stored("localhost/large"), format!("docker://{REGISTRY}/large"));
-    let push = seconds(copy(&here, &there))?;
-    let pull = seconds(copy(&there, &empty("localhost/large")))?;
-    speeds("skopeo", report, push, pull);
+    let _registry = Registry::start(dir, std::process::id())?;
+    let (local, remote) = (stored("localhost/large"), format!("docker://{REGISTRY}/large"));
+    let push = time_command(copy(&local, &remote))?;
+    let pull = time_command(copy(&remote, &empty("localhost/large")))?;
+    report_throughput("skopeo", report, push, pull);
     Ok(())
 }

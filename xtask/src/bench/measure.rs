@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use super::report::{Line, Report};
+use super::report::{Metric, Report};
 use super::system::{IMAGE, System};
 use super::{containers, memory};
 use crate::process;
@@ -15,24 +15,24 @@ const TASK: [&str; 2] = ["sleep", "86397"];
 /// Flags of the services. The tasks ignore SIGTERM, and are killed after a second.
 const FLAGS: [&str; 2] = ["--stop-grace-period", "1s"];
 /// Numbers of nodes, tasks and runs. The median of the runs is reported.
-const SPEEDS: &[(usize, usize, usize)] = &[(1, 1, 5), (1, 10, 3), (1, 100, 3), (3, 30, 3)];
+const CASES: &[(usize, usize, usize)] = &[(1, 1, 5), (1, 10, 3), (1, 100, 3), (3, 30, 3)];
 /// How long a start may take. The slowest system needs half a minute.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// How long to wait for idle processors, as other programs may use the machine.
-const CALM: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Makes a cluster of the system, measures it and removes it.
-pub fn all(system: &mut dyn System, report: &mut Report) -> Result<()> {
+pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
     let mut nodes_up = 0;
-    for &(nodes, tasks, runs) in SPEEDS {
+    for &(nodes, tasks, runs) in CASES {
         if nodes != nodes_up {
             system.up(nodes)?;
             nodes_up = nodes;
             // Unpacks the image and makes what every first task needs.
             warm_up(system, nodes)?;
             if nodes == 1 {
-                weigh(system, 0, report)?;
+                measure_memory(system, 0, report)?;
                 containers::measure(system, report)?;
             }
         }
@@ -42,11 +42,11 @@ pub fn all(system: &mut dyn System, report: &mut Report) -> Result<()> {
             let name = format!("bench-{tasks}-{run}");
             seconds.push(create(system, &name, tasks, &[])?);
             if last && tasks == 100 {
-                weigh(system, tasks, report)?;
+                measure_memory(system, tasks, report)?;
             }
             remove(system, &name)?;
         }
-        report.add(Line::speed(system.name(), nodes, tasks, seconds));
+        report.add(Metric::speed(system.name(), nodes, tasks, seconds));
     }
     system.down();
     Ok(())
@@ -61,29 +61,29 @@ pub fn warm_up(system: &dyn System, nodes: usize) -> Result<()> {
 /// Seconds from the client's start until its list says that all tasks run.
 pub fn create(system: &dyn System, name: &str, tasks: usize, flags: &[&str]) -> Result<f64> {
     let count = tasks.to_string();
-    let mut words = vec!["service", "create", "--detach", "--name", name, "--replicas", &count];
-    words.extend(FLAGS);
-    words.extend(flags);
-    words.extend(system.create_flags());
-    words.push(IMAGE);
-    words.extend(TASK);
-    let mut make = system.client(&words)?;
+    let mut args = vec!["service", "create", "--detach", "--name", name, "--replicas", &count];
+    args.extend(FLAGS);
+    args.extend(flags);
+    args.extend(system.create_flags());
+    args.push(IMAGE);
+    args.extend(TASK);
+    let mut create_cmd = system.client(&args)?;
     let filter = format!("name={name}");
-    let mut look =
+    let mut list_cmd =
         system.client(&["service", "ls", "--filter", &filter, "--format", "{{.Replicas}}"])?;
-    let wanted = format!("{tasks}/{tasks}");
+    let expected = format!("{tasks}/{tasks}");
     let start = Instant::now();
-    process::capture(&mut make)?;
+    process::capture(&mut create_cmd)?;
     loop {
-        let seen = process::capture(&mut look)?;
-        if seen.trim() == wanted {
+        let replicas = process::capture(&mut list_cmd)?;
+        if replicas.trim() == expected {
             return Ok(start.elapsed().as_secs_f64());
         }
-        if start.elapsed() > PATIENCE {
-            let seen = seen.trim();
-            bail!("{} had {seen} tasks of {name} after {PATIENCE:?}", system.name());
+        if start.elapsed() > TIMEOUT {
+            let replicas = replicas.trim();
+            bail!("{} had {replicas} tasks of {name} after {TIMEOUT:?}", system.name());
         }
-        sleep(PAUSE);
+        sleep(POLL_INTERVAL);
     }
 }
 
@@ -91,21 +91,21 @@ pub fn create(system: &dyn System, name: &str, tasks: usize, flags: &[&str]) -> 
 fn remove(system: &dyn System, name: &str) -> Result<()> {
     process::capture(&mut system.client(&["service", "rm", name])?)?;
     let start = Instant::now();
-    while memory::processes().iter().any(|process| process.words.ends_with(&TASK.map(String::from)))
+    while memory::processes().iter().any(|process| process.args.ends_with(&TASK.map(String::from)))
     {
-        if start.elapsed() > PATIENCE {
-            bail!("{} still runs tasks of {name} after {PATIENCE:?}", system.name());
+        if start.elapsed() > TIMEOUT {
+            bail!("{} still runs tasks of {name} after {TIMEOUT:?}", system.name());
         }
         sleep(Duration::from_millis(100));
     }
-    wait_until_calm();
+    wait_for_idle_cpu();
     Ok(())
 }
 
 /// Waits until the processors are idle, as containers are removed after their processes have ended.
-fn wait_until_calm() {
+fn wait_for_idle_cpu() {
     let start = Instant::now();
-    while start.elapsed() < CALM {
+    while start.elapsed() < IDLE_TIMEOUT {
         let Ok(before) = busy_ticks() else { return };
         sleep(Duration::from_millis(500));
         // A tick is 10 ms; a tenth of one processor is calm.
@@ -124,12 +124,12 @@ fn busy_ticks() -> Result<u64> {
     Ok(numbers.iter().take(8).sum::<u64>().saturating_sub(idle))
 }
 
-fn weigh(system: &dyn System, tasks: usize, report: &mut Report) -> Result<()> {
-    let weight = system.weigh()?;
-    report.add(Line::daemons(system.name(), tasks, weight.daemons));
-    if tasks > 0 && weight.tasks > 0 {
-        let each = weight.supervisors as f64 / weight.tasks as f64;
-        report.add(Line::supervisor(system.name(), each));
+fn measure_memory(system: &dyn System, tasks: usize, report: &mut Report) -> Result<()> {
+    let usage = system.measure_memory()?;
+    report.add(Metric::daemons(system.name(), tasks, usage.daemons));
+    if tasks > 0 && usage.tasks > 0 {
+        let per_task = usage.supervisors as f64 / usage.tasks as f64;
+        report.add(Metric::supervisor(system.name(), per_task));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// Memory of a node, in KiB.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Weight {
+pub struct MemoryUsage {
     /// All daemons of the node together.
     pub daemons: u64,
     /// All supervisors of tasks together, and their number.
@@ -13,9 +13,9 @@ pub struct Weight {
     pub tasks: u64,
 }
 
-impl Weight {
+impl MemoryUsage {
     /// The memory of these processes. Those that have ended count as 0.
-    pub fn of(daemons: &[u32], supervisors: &[u32]) -> Self {
+    pub fn measure(daemons: &[u32], supervisors: &[u32]) -> Self {
         let sum = |pids: &[u32]| pids.iter().filter_map(|pid| pss(*pid)).sum();
         Self {
             daemons: sum(daemons),
@@ -30,15 +30,15 @@ impl Weight {
 pub struct Process {
     pub pid: u32,
     /// Its command line.
-    pub words: Vec<String>,
+    pub args: Vec<String>,
     /// Its mount namespace.
-    pub mounts: Option<PathBuf>,
+    pub mount_ns: Option<PathBuf>,
 }
 
 impl Process {
     /// The name of its program.
-    pub fn program(&self) -> &str {
-        let path = self.words.first().map(String::as_str).unwrap_or_default();
+    pub fn exe_name(&self) -> &str {
+        let path = self.args.first().map(String::as_str).unwrap_or_default();
         path.rsplit('/').next().unwrap_or_default()
     }
 }
@@ -52,11 +52,11 @@ pub fn processes() -> Vec<Process> {
 
 fn process(pid: u32) -> Option<Process> {
     let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let words = line.split(|byte| *byte == 0).filter(|word| !word.is_empty());
+    let args = line.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
     Some(Process {
         pid,
-        words: words.map(|word| String::from_utf8_lossy(word).into_owned()).collect(),
-        mounts: fs::read_link(format!("/proc/{pid}/ns/mnt")).ok(),
+        args: args.map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
+        mount_ns: fs::read_link(format!("/proc/{pid}/ns/mnt")).ok(),
     })
 }
 
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_share_is_read_in_kib() {
+    fn parses_pss_in_kib() {
         let text =
             "00-ff ---p [rollup]\nRss:   3000 kB\nPss:                2137 kB\nPss_Anon: 1 kB\n";
         assert_eq!(parse_pss(text), Some(2137));
@@ -82,10 +82,10 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_found_and_weighs_something() {
-        let own = std::process::id();
-        assert!(processes().iter().any(|process| process.pid == own));
-        let weight = Weight::of(&[own], &[u32::MAX]);
-        assert!(weight.daemons > 0 && weight.supervisors == 0 && weight.tasks == 1);
+    fn finds_and_measures_current_process() {
+        let pid = std::process::id();
+        assert!(processes().iter().any(|process| process.pid == pid));
+        let usage = MemoryUsage::measure(&[pid], &[u32::MAX]);
+        assert!(usage.daemons > 0 && usage.supervisors == 0 && usage.tasks == 1);
     }
 }

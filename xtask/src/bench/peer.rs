@@ -5,12 +5,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::memory::{self, Process, Weight};
+use super::memory::{self, MemoryUsage, Process};
 use super::system::System;
 use crate::{process, setup};
 
 /// The script keeps each daemon's files in a folder of this name, which is on its command line.
-const FOLDER: &str = "docker-swarm-lab";
+const LAB_DIR: &str = "docker-swarm-lab";
 
 /// The script turns this off for the whole machine; it is put back afterwards.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
@@ -41,9 +41,9 @@ impl Docker {
         Ok(Ok(Self { script, nodes: 0, bridge_filter }))
     }
 
-    fn script(&self, words: &[&str]) -> Command {
+    fn script(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.script);
-        command.args(words);
+        command.args(args);
         command
     }
 }
@@ -56,20 +56,20 @@ fn remove_cgroups(node: usize) {
 }
 
 /// Removes folders from the innermost outwards; a cgroup in use stays.
-fn remove_empty(folder: &Path) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+fn remove_empty(dir: &Path) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_empty(&entry.path());
         }
     }
-    let _ = std::fs::remove_dir(folder);
+    let _ = std::fs::remove_dir(dir);
 }
 
 /// The daemon of node 1.
 fn first_daemon(all: &[Process]) -> Result<&Process> {
-    let place = format!("{FOLDER}/n1/");
+    let node_dir = format!("{LAB_DIR}/n1/");
     let is_first = |process: &&Process| {
-        process.program() == "dockerd" && process.words.iter().any(|word| word.contains(&place))
+        process.exe_name() == "dockerd" && process.args.iter().any(|arg| arg.contains(&node_dir))
     };
     all.iter().find(is_first).context("dockerd does not run on node 1")
 }
@@ -100,9 +100,9 @@ impl System for Docker {
         self.nodes = 0;
     }
 
-    fn client(&self, words: &[&str]) -> Result<Command> {
+    fn client(&self, args: &[&str]) -> Result<Command> {
         let mut command = self.script(&["d", "1"]);
-        command.args(words);
+        command.args(args);
         Ok(command)
     }
 
@@ -111,12 +111,12 @@ impl System for Docker {
     }
 
     fn docker_socket(&self) -> Result<PathBuf> {
-        let place = format!("{FOLDER}/n1/");
-        let daemons = memory::processes().into_iter().filter(|p| p.program() == "dockerd");
-        let mut words = daemons.flat_map(|daemon| daemon.words);
-        let socket = words.find_map(|word| {
-            let path = word.strip_prefix("unix://")?;
-            path.contains(&place).then(|| PathBuf::from(path))
+        let node_dir = format!("{LAB_DIR}/n1/");
+        let daemons = memory::processes().into_iter().filter(|p| p.exe_name() == "dockerd");
+        let mut args = daemons.flat_map(|daemon| daemon.args);
+        let socket = args.find_map(|arg| {
+            let path = arg.strip_prefix("unix://")?;
+            path.contains(&node_dir).then(|| PathBuf::from(path))
         });
         socket.context("dockerd does not listen on node 1")
     }
@@ -126,16 +126,16 @@ impl System for Docker {
         &["--no-resolve-image"]
     }
 
-    fn weigh(&self) -> Result<Weight> {
+    fn measure_memory(&self) -> Result<MemoryUsage> {
         let all = memory::processes();
         let daemon = first_daemon(&all)?;
-        let below = |name: &str| -> Vec<u32> {
-            let same = all.iter().filter(|p| p.mounts == daemon.mounts && p.program() == name);
+        let pids_named = |name: &str| -> Vec<u32> {
+            let same = all.iter().filter(|p| p.mount_ns == daemon.mount_ns && p.exe_name() == name);
             same.map(|p| p.pid).collect()
         };
-        let mut daemons = below("containerd");
+        let mut daemons = pids_named("containerd");
         daemons.push(daemon.pid);
-        Ok(Weight::of(&daemons, &below("containerd-shim-runc-v2")))
+        Ok(MemoryUsage::measure(&daemons, &pids_named("containerd-shim-runc-v2")))
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_empty_folders_are_removed() {
+    fn removes_only_empty_dirs() {
         let root = std::env::temp_dir().join(format!("xtask-peer-{}", std::process::id()));
         std::fs::create_dir_all(root.join("a/b")).unwrap();
         std::fs::create_dir_all(root.join("c")).unwrap();

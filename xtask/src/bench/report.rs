@@ -4,7 +4,7 @@ use serde_json::json;
 
 /// A measured value of a system.
 #[derive(Debug, Clone)]
-pub struct Line {
+pub struct Metric {
     /// The name in the table, which is the same for all systems.
     measure: String,
     system: &'static str,
@@ -15,23 +15,23 @@ pub struct Line {
 
 const KIB_PER_MB: f64 = 1000.0 * 1000.0 / 1024.0;
 
-impl Line {
+impl Metric {
     /// Reads a value that another program has measured: name, unit and measurements, which are separated by tabs and the
     /// measurements by commas. `None` for other lines.
     pub fn parse(text: &str) -> Option<Self> {
         let [measure, unit, values] = text.split('\t').collect::<Vec<_>>()[..] else { return None };
         let values = values.split(',').map(|value| value.parse().ok()).collect::<Option<_>>()?;
-        Some(Self::figure(measure, unit, values))
+        Some(Self::new(measure, unit, values))
     }
 
     /// A value of this project.
-    pub fn figure(measure: &str, unit: &str, values: Vec<f64>) -> Self {
+    pub fn new(measure: &str, unit: &str, values: Vec<f64>) -> Self {
         Self { measure: measure.into(), system: "swarm", unit: unit.into(), values }
     }
 
     /// A value of any system.
-    pub fn of(system: &'static str, measure: &str, unit: &str, values: Vec<f64>) -> Self {
-        Self { system, ..Self::figure(measure, unit, values) }
+    pub fn for_system(system: &'static str, measure: &str, unit: &str, values: Vec<f64>) -> Self {
+        Self { system, ..Self::new(measure, unit, values) }
     }
 
     /// Seconds from `service create` to all running.
@@ -80,23 +80,23 @@ impl Line {
 /// All figures of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    lines: Vec<Line>,
+    metrics: Vec<Metric>,
 }
 
 impl Report {
     /// Prints the figure and keeps it for the table.
-    pub fn add(&mut self, line: Line) {
-        println!("{}", line.json());
-        self.lines.push(line);
+    pub fn add(&mut self, metric: Metric) {
+        println!("{}", metric.json());
+        self.metrics.push(metric);
     }
 
     /// One row per measure, one column per system, and how many times the second is the first.
     pub fn table(&self) -> String {
         let mut systems: Vec<&str> = Vec::new();
         let mut measures: Vec<&str> = Vec::new();
-        for line in &self.lines {
-            push_new(&mut systems, line.system);
-            push_new(&mut measures, &line.measure);
+        for metric in &self.metrics {
+            push_unique(&mut systems, metric.system);
+            push_unique(&mut measures, &metric.measure);
         }
         let width = measures.iter().map(|measure| measure.len()).max().unwrap_or(0).max(38);
         let mut text = format!("{:width$}", "");
@@ -106,27 +106,27 @@ impl Report {
         }
         for measure in measures {
             text.push_str(&format!("\n{measure:width$}"));
-            let found = systems.iter().map(|system| self.find(measure, system));
-            let values: Vec<Option<&Line>> = found.collect();
+            let row = systems.iter().map(|system| self.find(measure, system));
+            let values: Vec<Option<&Metric>> = row.collect();
             for value in &values {
                 let cell = value.map_or("-".into(), |l| format!("{:.2} {}", l.median(), l.unit));
                 text.push_str(&format!("{cell:>12}"));
             }
-            if let [Some(ours), Some(theirs)] = values[..] {
-                text.push_str(&format!("{:>8.1}x", theirs.median() / ours.median()));
+            if let [Some(first), Some(second)] = values[..] {
+                text.push_str(&format!("{:>8.1}x", second.median() / first.median()));
             }
         }
         text
     }
 
-    fn find(&self, measure: &str, system: &str) -> Option<&Line> {
-        self.lines.iter().find(|line| line.measure == measure && line.system == system)
+    fn find(&self, measure: &str, system: &str) -> Option<&Metric> {
+        self.metrics.iter().find(|metric| metric.measure == measure && metric.system == system)
     }
 }
 
-fn push_new<'a>(list: &mut Vec<&'a str>, word: &'a str) {
-    if !list.contains(&word) {
-        list.push(word);
+fn push_unique<'a>(list: &mut Vec<&'a str>, item: &'a str) {
+    if !list.contains(&item) {
+        list.push(item);
     }
 }
 
@@ -135,31 +135,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_tells_every_value_and_their_middle() {
-        let line = Line::speed("swarm", 3, 30, vec![0.9, 0.5, 0.6]);
+    fn json_contains_samples_and_median() {
+        let metric = Metric::speed("swarm", 3, 30, vec![0.9, 0.5, 0.6]);
         let expected = [
             r#"{"measure":"create to running: 30 on 3 nodes","median":0.6,"#,
             r#""system":"swarm","unit":"s","values":[0.9,0.5,0.6]}"#,
         ];
-        assert_eq!(line.json(), expected.concat());
+        assert_eq!(metric.json(), expected.concat());
     }
 
     #[test]
-    fn a_figure_of_another_program_is_read() {
-        let line = Line::parse("write\tms\t1.5,2").unwrap();
+    fn parses_metric_line() {
+        let metric = Metric::parse("write\tms\t1.5,2").unwrap();
         let expected =
             r#"{"measure":"write","median":2.0,"system":"swarm","unit":"ms","values":[1.5,2.0]}"#;
-        assert_eq!(line.json(), expected);
-        assert!(Line::parse("a line of text").is_none());
-        assert!(Line::parse("write\tms\tfast").is_none());
+        assert_eq!(metric.json(), expected);
+        assert!(Metric::parse("a line of text").is_none());
+        assert!(Metric::parse("write\tms\tfast").is_none());
     }
 
     #[test]
-    fn two_systems_are_compared() {
+    fn table_compares_two_systems() {
         let mut report = Report::default();
-        report.add(Line::speed("swarm", 1, 1, vec![0.2]));
-        report.add(Line::supervisor("swarm", 1953.125));
-        report.add(Line::speed("docker", 1, 1, vec![0.8]));
+        report.add(Metric::speed("swarm", 1, 1, vec![0.2]));
+        report.add(Metric::supervisor("swarm", 1953.125));
+        report.add(Metric::speed("docker", 1, 1, vec![0.8]));
         let table = report.table();
         let lines: Vec<&str> = table.lines().collect();
         assert!(lines[1].ends_with("0.20 s      0.80 s     4.0x"), "{table}");

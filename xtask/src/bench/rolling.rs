@@ -16,16 +16,16 @@ const UPDATES: usize = 100;
 pub fn run(updates: Option<&String>) -> Result<()> {
     let updates = updates.map_or(Ok(UPDATES), |n| n.parse()).context("bench rolling UPDATES")?;
     setup::run()?;
-    workspace::build_programs()?;
+    workspace::build_release()?;
     let target = workspace::metadata()?.target;
-    let (programs, images) = (target.join("release"), target.join("demo"));
-    let mut make = Command::new("deploy/demo/images.sh");
-    make.current_dir(workspace::root()).arg(&images).arg(programs.join("demo-web"));
-    process::run(&mut make)?;
+    let (bin_dir, images) = (target.join("release"), target.join("demo"));
+    let mut script = Command::new("deploy/demo/images.sh");
+    script.current_dir(workspace::root()).arg(&images).arg(bin_dir.join("demo-web"));
+    process::run(&mut script)?;
     let mut report = Report::default();
     example::measure("swarm-tests", "rolling", &mut report, |command| {
         command.arg(updates.to_string()).arg(images.join("nginx.tar"));
-        command.env("SWARM_BIN_DIR", programs);
+        command.env("SWARM_BIN_DIR", bin_dir);
     })?;
     println!("\n{}", report.table());
     Ok(())

@@ -5,12 +5,12 @@
 use anyhow::{Context, Result};
 
 use super::measure;
-use super::report::{Line, Report};
-use super::system::{Ours, System};
+use super::report::{Metric, Report};
+use super::system::{Swarmd, System};
 use crate::process;
 
 /// How many of the first and of the last services are compared.
-const ENDS: usize = 50;
+const SAMPLE_SIZE: usize = 50;
 const SERVICES: usize = 300;
 const RUNS: usize = 4;
 const TASKS: usize = 2;
@@ -20,34 +20,34 @@ const NETWORK: [&str; 7] =
     ["network", "create", "-d", "overlay", "--subnet", "10.64.0.0/16", "scale"];
 
 /// Measures with the given number of services, by default [`SERVICES`].
-pub fn run(words: &[String], system: &mut Ours) -> Result<()> {
-    let services = match words {
+pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
+    let services = match args {
         [] => SERVICES,
         [number] => number.parse().with_context(|| format!("{number} is no number of services"))?,
         _ => anyhow::bail!("usage: cargo xtask bench scale [SERVICES]"),
     };
     anyhow::ensure!(services >= 2, "{services} services: want 2 or more");
-    let ends = ENDS.min(services / 2);
+    let sample = SAMPLE_SIZE.min(services / 2);
     let (mut first, mut last) = (Vec::new(), Vec::new());
     for _ in 0..RUNS {
         let seconds = start(system, services)?;
-        first.extend(&seconds[..ends]);
-        last.extend(&seconds[services - ends..]);
+        first.extend(&seconds[..sample]);
+        last.extend(&seconds[services - sample..]);
     }
     let mut report = Report::default();
-    let mut tell = |what: String, unit, value| report.add(Line::figure(&what, unit, vec![value]));
-    for (name, share) in [("median", 50), ("p99", 99)] {
-        let (first, last) = (slowest_of(share, &first), slowest_of(share, &last));
-        tell(format!("start {name}, first {ends} of {services} services"), "s", first);
-        tell(format!("start {name}, last {ends} of {services} services"), "s", last);
-        tell(format!("start {name}, last : first"), "", last / first);
+    let mut add = |label: String, unit, value| report.add(Metric::new(&label, unit, vec![value]));
+    for (name, percent) in [("median", 50), ("p99", 99)] {
+        let (first, last) = (percentile(percent, &first), percentile(percent, &last));
+        add(format!("start {name}, first {sample} of {services} services"), "s", first);
+        add(format!("start {name}, last {sample} of {services} services"), "s", last);
+        add(format!("start {name}, last : first"), "", last / first);
     }
     println!("\n{}", report.table());
     Ok(())
 }
 
 /// The seconds that each service takes to start, in a cluster that has none at first.
-fn start(system: &mut Ours, services: usize) -> Result<Vec<f64>> {
+fn start(system: &mut Swarmd, services: usize) -> Result<Vec<f64>> {
     system.up(NODES)?;
     process::capture(&mut system.client(&NETWORK)?)?;
     measure::warm_up(system, NODES)?;
@@ -59,11 +59,11 @@ fn start(system: &mut Ours, services: usize) -> Result<Vec<f64>> {
 }
 
 /// The given percentile of the values.
-fn slowest_of(share: usize, values: &[f64]) -> f64 {
+fn percentile(percent: usize, values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let place = (sorted.len() * share).div_ceil(100).saturating_sub(1);
-    sorted.get(place).copied().unwrap_or(f64::NAN)
+    let index = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
+    sorted.get(index).copied().unwrap_or(f64::NAN)
 }
 
 #[cfg(test)]
@@ -71,10 +71,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_of_a_hundred_may_be_slower() {
+    fn computes_nearest_rank_percentile() {
         let values: Vec<f64> = (1..=100).map(f64::from).collect();
-        assert_eq!(slowest_of(99, &values), 99.0);
-        assert_eq!(slowest_of(50, &values), 50.0);
-        assert_eq!(slowest_of(99, &values[..50]), 50.0);
+        assert_eq!(percentile(99, &values), 99.0);
+        assert_eq!(percentile(50, &values), 50.0);
+        assert_eq!(percentile(99, &values[..50]), 50.0);
     }
 }

@@ -8,13 +8,13 @@ use super::report::Report;
 use crate::workspace;
 
 /// Measures all, or only what is chosen (`writes`, `tables`, `reopen`, `failover`).
-pub fn run(chosen: &[String]) -> Result<()> {
+pub fn run(names: &[String]) -> Result<()> {
     // On the disk of the repository: its syncs are measured in the same run.
     let target = workspace::metadata()?.target;
-    let folder = target.join(format!("bench-store-{}", std::process::id()));
+    let dir = target.join(format!("bench-store-{}", std::process::id()));
     let mut report = Report::default();
     example::measure("swarm-raft-store", "measure", &mut report, |command| {
-        command.arg(folder).args(chosen);
+        command.arg(dir).args(names);
     })?;
     println!("\n{}", report.table());
     Ok(())

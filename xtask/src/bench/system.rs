@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::memory::{self, Weight};
+use super::memory::{self, MemoryUsage};
 use crate::lab::Lab;
 use crate::{process, workspace};
 
@@ -22,7 +22,7 @@ pub trait System {
     /// Removes the cluster, if there is one.
     fn down(&mut self);
     /// The client for the first node. All systems have the same commands.
-    fn client(&self, words: &[&str]) -> Result<Command>;
+    fn client(&self, args: &[&str]) -> Result<Command>;
     /// The process of the first node's daemon.
     fn daemon(&self) -> Result<u32>;
     /// Where the first node answers Docker's clients.
@@ -30,28 +30,28 @@ pub trait System {
     /// Flags that `service create` needs besides.
     fn create_flags(&self) -> &'static [&'static str];
     /// The memory of the daemons and supervisors on the first node.
-    fn weigh(&self) -> Result<Weight>;
+    fn measure_memory(&self) -> Result<MemoryUsage>;
 }
 
 /// This project, in a lab.
-pub struct Ours {
+pub struct Swarmd {
     lab: Lab,
     /// An archive of [`IMAGE`].
     pub image: PathBuf,
     up: bool,
 }
 
-impl Ours {
+impl Swarmd {
     /// With the release binaries; makes the image.
     pub fn new(target: &Path) -> Result<Self> {
         let image = target.join("demo/busybox.tar");
-        let mut make = Command::new("deploy/demo/busybox.sh");
-        process::run(make.current_dir(workspace::root()).arg(&image))?;
+        let mut script = Command::new("deploy/demo/busybox.sh");
+        process::run(script.current_dir(workspace::root()).arg(&image))?;
         Ok(Self { lab: Lab::new(&target.join("release"), LAB), image, up: false })
     }
 }
 
-impl System for Ours {
+impl System for Swarmd {
     fn name(&self) -> &'static str {
         "swarm"
     }
@@ -74,8 +74,8 @@ impl System for Ours {
         self.up = false;
     }
 
-    fn client(&self, words: &[&str]) -> Result<Command> {
-        self.lab.on("m1", words)
+    fn client(&self, args: &[&str]) -> Result<Command> {
+        self.lab.on("m1", args)
     }
 
     fn daemon(&self) -> Result<u32> {
@@ -92,16 +92,20 @@ impl System for Ours {
         &[]
     }
 
-    fn weigh(&self) -> Result<Weight> {
-        let place = format!("/{LAB}/m1/");
+    fn measure_memory(&self) -> Result<MemoryUsage> {
+        let node_dir = format!("/{LAB}/m1/");
         let shims = memory::processes().into_iter().filter(|process| {
-            process.program() == "swarmd-shim" && process.words.iter().any(|w| w.contains(&place))
+            process.exe_name() == "swarmd-shim"
+                && process.args.iter().any(|w| w.contains(&node_dir))
         });
-        Ok(Weight::of(&[self.daemon()?], &shims.map(|process| process.pid).collect::<Vec<_>>()))
+        Ok(MemoryUsage::measure(
+            &[self.daemon()?],
+            &shims.map(|process| process.pid).collect::<Vec<_>>(),
+        ))
     }
 }
 
-impl Drop for Ours {
+impl Drop for Swarmd {
     fn drop(&mut self) {
         if self.up {
             self.down();

@@ -12,14 +12,14 @@ const TEST: &str =
     "encryption::what_is_sent_arrives_byte_for_byte_over_a_wire_that_loses_and_reorders";
 
 /// Runs the test, by default with one GiB.
-pub fn run(words: &[String]) -> Result<()> {
-    let mib: u32 = match words {
+pub fn run(args: &[String]) -> Result<()> {
+    let mib: u32 = match args {
         [] => MIB,
         [number] => number.parse().with_context(|| format!("{number} is no number of MiB"))?,
         _ => bail!("usage: cargo xtask bench transfer [MIB]"),
     };
     setup::run()?;
-    workspace::build_programs()?;
+    workspace::build_release()?;
     let mut command = cargo();
     command.env("SWARM_BIN_DIR", workspace::metadata()?.target.join("release"));
     command.env("SWARM_TRANSFER_MIB", mib.to_string());

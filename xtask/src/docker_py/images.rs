@@ -20,22 +20,23 @@ operator:x:11:0:operator:/root:/bin/sh
 const GROUPS: &str = "root:x:0:\npostgres:x:70:\n";
 
 /// Makes the images on this node.
-pub fn make(lab: &Lab, node: &str) -> Result<()> {
+pub fn create(lab: &Lab, node: &str) -> Result<()> {
     let text = process::capture(Command::new("mktemp").args(["--directory"]))?;
     let root = Path::new(text.trim());
-    let made = furnish(root).and_then(|()| import(lab, node, root));
+    let result = populate_rootfs(root).and_then(|()| import(lab, node, root));
     fs::remove_dir_all(root).with_context(|| format!("remove {}", root.display()))?;
-    made
+    result
 }
 
-fn furnish(root: &Path) -> Result<()> {
-    for folder in ["bin", "dev", "etc", "proc", "root", "sys", "tmp", "var/opt"] {
-        let folder = root.join(folder);
-        fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+fn populate_rootfs(root: &Path) -> Result<()> {
+    for dir in ["bin", "dev", "etc", "proc", "root", "sys", "tmp", "var/opt"] {
+        let dir = root.join(dir);
+        fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
     }
-    let open = |mode| fs::Permissions::from_mode(mode);
-    fs::set_permissions(root, open(0o755)).context("open the image's root to all users")?;
-    fs::set_permissions(root.join("tmp"), open(0o1777)).context("open the image's /tmp to all")?;
+    let permissions = |mode| fs::Permissions::from_mode(mode);
+    fs::set_permissions(root, permissions(0o755)).context("open the image's root to all users")?;
+    fs::set_permissions(root.join("tmp"), permissions(0o1777))
+        .context("open the image's /tmp to all")?;
     fs::write(root.join("etc/passwd"), USERS).context("write the image's users")?;
     fs::write(root.join("etc/group"), GROUPS).context("write the image's groups")?;
     fs::copy(BUSYBOX, root.join("bin/busybox")).with_context(|| format!("copy {BUSYBOX}"))?;
@@ -50,11 +51,11 @@ fn furnish(root: &Path) -> Result<()> {
 fn import(lab: &Lab, node: &str, root: &Path) -> Result<()> {
     let mut pack = Command::new("tar");
     pack.args(["--create", "--directory"]).arg(root).arg(".").stdout(Stdio::piped());
-    let mut packing = pack.spawn().context("run tar")?;
-    let archive = packing.stdout.take().context("tar has no output")?;
-    let words = ["image", "import", "--change", "CMD [\"sh\"]", "-", NAMES[0]];
-    let imported = process::run(lab.on(node, &words)?.stdin(archive));
-    if !packing.wait().context("wait for tar")?.success() {
+    let mut child = pack.spawn().context("run tar")?;
+    let archive = child.stdout.take().context("tar has no output")?;
+    let args = ["image", "import", "--change", "CMD [\"sh\"]", "-", NAMES[0]];
+    let imported = process::run(lab.on(node, &args)?.stdin(archive));
+    if !child.wait().context("wait for tar")?.success() {
         bail!("tar could not read {}", root.display());
     }
     imported?;

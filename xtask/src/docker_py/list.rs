@@ -14,7 +14,7 @@ pub struct Area {
 
 /// The areas with these names, or all if no name is given.
 pub fn read(names: &[String]) -> Result<Vec<Area>> {
-    choose(parse(LIST), names)
+    select(parse(LIST), names)
 }
 
 fn parse(text: &str) -> Vec<Area> {
@@ -30,10 +30,10 @@ fn parse(text: &str) -> Vec<Area> {
     areas
 }
 
-fn choose(mut areas: Vec<Area>, names: &[String]) -> Result<Vec<Area>> {
+fn select(mut areas: Vec<Area>, names: &[String]) -> Result<Vec<Area>> {
     if let Some(unknown) = names.iter().find(|name| !areas.iter().any(|a| a.name == **name)) {
-        let known: Vec<&str> = areas.iter().map(|area| area.name.as_str()).collect();
-        bail!("there is no area {unknown}: want {}", known.join(", "));
+        let available: Vec<&str> = areas.iter().map(|area| area.name.as_str()).collect();
+        bail!("there is no area {unknown}: want {}", available.join(", "));
     }
     areas.retain(|area| names.is_empty() || names.contains(&area.name));
     Ok(areas)
@@ -44,25 +44,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn areas_are_chosen_by_name() {
+    fn selects_areas_by_name() {
         let text =
             "# Tests.\n[swarm]\na.py::A::test_a\na.py::A::test_b\n\n[nodes]\nb.py::B::test_c\n";
-        let chosen = choose(parse(text), &["nodes".into()]).unwrap();
+        let selected = select(parse(text), &["nodes".into()]).unwrap();
         let nodes = Area { name: "nodes".into(), tests: vec!["b.py::B::test_c".into()] };
-        assert_eq!(chosen, [nodes]);
-        assert_eq!(choose(parse(text), &[]).unwrap().len(), 2);
-        let refused = choose(parse(text), &["x".into()]).unwrap_err().to_string();
-        assert_eq!(refused, "there is no area x: want swarm, nodes");
+        assert_eq!(selected, [nodes]);
+        assert_eq!(select(parse(text), &[]).unwrap().len(), 2);
+        let error = select(parse(text), &["x".into()]).unwrap_err().to_string();
+        assert_eq!(error, "there is no area x: want swarm, nodes");
     }
 
     #[test]
-    fn every_line_of_the_list_names_a_test_once() {
+    fn list_entries_are_valid_and_unique() {
         let areas = parse(LIST);
         let mut tests: Vec<&String> = areas.iter().flat_map(|area| &area.tests).collect();
         assert!(tests.iter().all(|test| test.split("::").count() == 3), "{tests:?}");
-        let all = tests.len();
+        let total = tests.len();
         tests.sort();
         tests.dedup();
-        assert_eq!(tests.len(), all);
+        assert_eq!(tests.len(), total);
     }
 }

@@ -29,40 +29,40 @@ const TIMEOUT_SECONDS: &str = "60";
 
 /// A folder with the tests and the packages.
 pub struct Suite {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Suite {
     /// Fetches everything that is missing in `folder`.
-    pub fn prepare(folder: &Path) -> Result<Self> {
-        let suite = Self { folder: folder.to_owned() };
-        let ready = folder.join("ready");
+    pub fn prepare(dir: &Path) -> Result<Self> {
+        let suite = Self { dir: dir.to_owned() };
+        let ready = dir.join("ready");
         if ready.exists() {
             return Ok(suite);
         }
-        if folder.exists() {
-            fs::remove_dir_all(folder).context("remove what an interrupted run has left")?;
+        if dir.exists() {
+            fs::remove_dir_all(dir).context("remove what an interrupted run has left")?;
         }
-        fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
-        python::environment(&suite.environment(), &PACKAGES)?;
+        fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
+        python::create_venv(&suite.environment(), &PACKAGES)?;
         let fetch =
             ["download", "--quiet", "--no-deps", "--no-binary", ":all:", "--dest", ".", TESTS];
-        process::run(python::pip(&suite.environment()).args(fetch).current_dir(folder))?;
+        process::run(python::pip(&suite.environment()).args(fetch).current_dir(dir))?;
         let mut unpack = Command::new("tar");
         unpack.args(["-xzf", "docker-7.0.0.tar.gz", "--strip-components=1"]);
         unpack.args(["docker-7.0.0/tests", "docker-7.0.0/pytest.ini"]);
-        process::run(unpack.current_dir(folder))?;
+        process::run(unpack.current_dir(dir))?;
         fs::write(&ready, "").with_context(|| format!("write {}", ready.display()))?;
         Ok(suite)
     }
 
     fn environment(&self) -> PathBuf {
-        self.folder.join("environment")
+        self.dir.join("environment")
     }
 
     /// Runs these tests with the daemon on `socket`. Returns those that did not pass, with the reasons.
     pub fn failures(&self, area: &str, tests: &[String], socket: &Path) -> Result<Vec<String>> {
-        let home = self.folder.join("home");
+        let home = self.dir.join("home");
         // What an interrupted run has left there would be found by the next.
         if home.exists() {
             fs::remove_dir_all(&home).context("empty the tests' home")?;
@@ -78,18 +78,18 @@ impl Suite {
         // Reasons are cut at the width of the terminal.
         pytest.env("COLUMNS", "400");
         // It fails if one test does.
-        let output = pytest.current_dir(&self.folder).output().context("run pytest")?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let log = self.folder.join(format!("{area}.log"));
-        fs::write(&log, &*said).with_context(|| format!("write {}", log.display()))?;
-        Ok(missing(tests, &said))
+        let output = pytest.current_dir(&self.dir).output().context("run pytest")?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let log = self.dir.join(format!("{area}.log"));
+        fs::write(&log, &*stdout).with_context(|| format!("write {}", log.display()))?;
+        Ok(parse_failures(tests, &stdout))
     }
 }
 
 /// The tests that pytest's summary does not say of that they passed. One that passed and could not clean up has failed, too.
-fn missing(tests: &[String], said: &str) -> Vec<String> {
+fn parse_failures(tests: &[String], stdout: &str) -> Vec<String> {
     let (mut passed, mut failed) = (BTreeSet::new(), BTreeMap::new());
-    for line in said.lines() {
+    for line in stdout.lines() {
         let Some((outcome, rest)) = line.split_once(" tests/integration/") else { continue };
         let (test, reason) = rest.split_once(" - ").unwrap_or((rest, ""));
         match outcome {
@@ -112,8 +112,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_did_not_pass_is_named_with_the_reason() {
-        let said = "\
+    fn reports_failed_and_missing_tests() {
+        let stdout = "\
 ==== short test summary info ====
 PASSED tests/integration/a.py::A::test_a
 PASSED tests/integration/a.py::A::test_b
@@ -123,7 +123,7 @@ FAILED tests/integration/a.py::A::test_c - assert 1 == 2
 SKIPPED [1] tests/integration/a.py:3: no";
         let tests = ["a", "b", "c", "d", "e"].map(|name| format!("a.py::A::test_{name}"));
         assert_eq!(
-            missing(&tests, said),
+            parse_failures(&tests, stdout),
             [
                 "a.py::A::test_b: docker.errors.APIError: 500",
                 "a.py::A::test_c: assert 1 == 2",

@@ -29,7 +29,7 @@ pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
 
     let architecture = process::capture(Command::new("dpkg").arg("--print-architecture"))?;
     let architecture = architecture.trim();
-    let glibc = newest_glibc(&usr.join("bin"))?;
+    let glibc = required_glibc(&usr.join("bin"))?;
     fs::write(root.join("DEBIAN/control"), control(version, architecture, &glibc))?;
     for name in SCRIPTS {
         let to = root.join("DEBIAN").join(name);
@@ -62,11 +62,11 @@ Description: clusters of containers: hosts, services and stacks
 }
 
 /// The version of the C library that the programs need.
-fn newest_glibc(programs: &Path) -> Result<String> {
+fn required_glibc(bin_dir: &Path) -> Result<String> {
     let mut newest = Vec::new();
-    for program in workspace::metadata()?.binaries {
+    for binary in workspace::metadata()?.binaries {
         let symbols =
-            process::capture(Command::new("objdump").arg("-T").arg(programs.join(program)))?;
+            process::capture(Command::new("objdump").arg("-T").arg(bin_dir.join(binary)))?;
         newest.extend(glibc_versions(&symbols));
     }
     let newest = newest.into_iter().max().context("the programs ask for no C library")?;
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_compared_as_numbers() {
+    fn compares_glibc_versions_numerically() {
         let symbols = "x (GLIBC_2.9) memcpy\ny (GLIBC_2.34) stat\nz (GLIBC_PRIVATE) _dl\n";
         assert_eq!(glibc_versions(symbols).max(), Some(vec![2, 34]));
     }

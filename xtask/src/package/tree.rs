@@ -28,25 +28,25 @@ pub struct Tree {
 }
 
 /// The folder with the symbols that belong to a tree of this name.
-pub fn symbols_of(name: &str) -> String {
+pub fn symbols_dir_name(name: &str) -> String {
     format!("{name}-debug")
 }
 
 impl Tree {
     /// Makes the tree `name` in `output` from built programs. An existing one is replaced.
-    pub fn make(programs: &Path, output: &Path, name: &str) -> Result<Tree> {
+    pub fn create(bin_dir: &Path, output: &Path, name: &str) -> Result<Tree> {
         let tree = Tree { root: output.join(name) };
-        let symbols = output.join(symbols_of(name));
-        for folder in [&tree.root, &symbols] {
-            if folder.exists() {
-                fs::remove_dir_all(folder)?;
+        let symbols = output.join(symbols_dir_name(name));
+        for dir in [&tree.root, &symbols] {
+            if dir.exists() {
+                fs::remove_dir_all(dir)?;
             }
-            fs::create_dir_all(folder)?;
+            fs::create_dir_all(dir)?;
         }
         for binary in workspace::metadata()?.binaries {
-            tree.add_program(programs, &binary, &symbols)?;
+            tree.add_binary(bin_dir, &binary, &symbols)?;
         }
-        tree.add_texts()?;
+        tree.add_docs()?;
         let deploy = workspace::root().join("deploy");
         tree.copy(&deploy.join("systemd/swarmd.service"), UNIT)?;
         tree.copy(&deploy.join(INSTALLER), INSTALLER)?;
@@ -55,12 +55,12 @@ impl Tree {
     }
 
     /// Separates a program from its debug symbols.
-    fn add_program(&self, programs: &Path, name: &str, symbols: &Path) -> Result<()> {
-        let built = programs.join(name);
+    fn add_binary(&self, bin_dir: &Path, name: &str, symbols: &Path) -> Result<()> {
+        let built = bin_dir.join(name);
         if !built.is_file() {
             bail!("there is no {}: build it with  cargo build --release", built.display());
         }
-        let installed = self.place(&format!("bin/{name}"))?;
+        let installed = self.prepare_path(&format!("bin/{name}"))?;
         let debug = symbols.join(format!("{name}.debug"));
         let objcopy = || Command::new("objcopy");
         process::capture(objcopy().arg("--only-keep-debug").args([&built, &debug]))?;
@@ -71,11 +71,11 @@ impl Tree {
     }
 
     /// Adds the manual pages and the completions, which `swarmctl` prints.
-    fn add_texts(&self) -> Result<()> {
+    fn add_docs(&self) -> Result<()> {
         let swarmctl = || Command::new(self.root.join("bin/swarmctl"));
         for (shell, path) in COMPLETIONS {
             let script = process::capture(swarmctl().args(["completion", shell]))?;
-            fs::write(self.place(path)?, script)?;
+            fs::write(self.prepare_path(path)?, script)?;
         }
         let pages = self.root.join(MANUAL);
         fs::create_dir_all(&pages)?;
@@ -83,12 +83,12 @@ impl Tree {
     }
 
     fn copy(&self, from: &Path, to: &str) -> Result<()> {
-        let to = self.place(to)?;
+        let to = self.prepare_path(to)?;
         fs::copy(from, to).with_context(|| format!("copy {}", from.display())).map(drop)
     }
 
     /// A path in the tree, with the folders above it.
-    fn place(&self, path: &str) -> Result<PathBuf> {
+    fn prepare_path(&self, path: &str) -> Result<PathBuf> {
         let path = self.root.join(path);
         fs::create_dir_all(path.parent().unwrap_or(&self.root))?;
         Ok(path)

@@ -13,13 +13,13 @@ pub fn install(packages: &[&str]) -> Result<()> {
     if !packages.iter().all(|package| is_listed(package)) {
         update()?;
     }
-    let words = ["install", "-q", "--yes", "--no-install-recommends"];
-    if process::run(apt().args(words).args(packages)).is_ok() {
+    let args = ["install", "-q", "--yes", "--no-install-recommends"];
+    if process::run(apt().args(args).args(packages)).is_ok() {
         return Ok(());
     }
     // Lists that are there may be too old to name files that still exist.
     update()?;
-    process::run(apt().args(words).args(packages))
+    process::run(apt().args(args).args(packages))
 }
 
 /// Updates the package lists.
@@ -28,16 +28,16 @@ pub fn update() -> Result<()> {
 }
 
 /// Unpacks the first of these packages that there is into `folder`. Nothing is installed, and nothing of it is started.
-pub fn unpack(packages: &[&str], folder: &Path) -> Result<()> {
-    if download(packages, folder).is_err() {
+pub fn unpack(packages: &[&str], dir: &Path) -> Result<()> {
+    if download(packages, dir).is_err() {
         update()?;
-        download(packages, folder)?;
+        download(packages, dir)?;
     }
-    extract(folder)
+    extract(dir)
 }
 
 /// Does the same with packages of a later release of Debian. The lists of this machine stay as they are.
-pub fn unpack_later(release: &str, packages: &[&str], folder: &Path) -> Result<()> {
+pub fn unpack_from_release(release: &str, packages: &[&str], dir: &Path) -> Result<()> {
     let format = "$(CODENAME) $(REPO_URI)";
     let archives =
         apt().args(["indextargets", "--format", format, "Identifier: Packages"]).output();
@@ -45,51 +45,51 @@ pub fn unpack_later(release: &str, packages: &[&str], folder: &Path) -> Result<(
     let archives = String::from_utf8_lossy(&archives).into_owned();
     // Updates of a release are named after it.
     let mut archives = archives.lines().filter_map(|line| line.split_once(' '));
-    let archive = archives.find(|(name, _)| !name.contains('-')).map(|(_, place)| place);
+    let archive = archives.find(|(name, _)| !name.contains('-')).map(|(_, uri)| uri);
     let archive = archive.context("apt-get names no archive")?;
     // apt-get works in the folder, and takes whole paths only.
-    let own = folder.canonicalize().with_context(|| format!("find {}", folder.display()))?;
-    let own = own.join("apt");
-    let lists = own.join("lists/partial");
+    let apt_dir = dir.canonicalize().with_context(|| format!("find {}", dir.display()))?;
+    let apt_dir = apt_dir.join("apt");
+    let lists = apt_dir.join("lists/partial");
     fs::create_dir_all(&lists).with_context(|| format!("make {}", lists.display()))?;
-    let sources = own.join("sources.list");
+    let sources = apt_dir.join("sources.list");
     fs::write(&sources, format!("deb {archive} {release} main\n")).context("name a release")?;
     let options = [
         format!("Dir::Etc::SourceList={}", sources.display()),
         "Dir::Etc::SourceParts=/dev/null".to_owned(),
-        format!("Dir::State::Lists={}", own.join("lists").display()),
-        format!("Dir::Cache={}", own.display()),
+        format!("Dir::State::Lists={}", apt_dir.join("lists").display()),
+        format!("Dir::Cache={}", apt_dir.display()),
         "APT::Sandbox::User=root".to_owned(),
     ];
-    let later = || {
+    let release_apt = || {
         let mut command = apt();
         command.arg("-q").args(options.iter().flat_map(|option| ["-o", option]));
-        command.current_dir(folder);
+        command.current_dir(dir);
         command
     };
-    process::run(later().arg("update")).context("get the lists of a later release")?;
-    process::run(later().arg("download").args(packages))?;
-    extract(folder)
+    process::run(release_apt().arg("update")).context("get the lists of a later release")?;
+    process::run(release_apt().arg("download").args(packages))?;
+    extract(dir)
 }
 
 /// Unpacks all packages in a folder.
-fn extract(folder: &Path) -> Result<()> {
-    let files = folder.read_dir().with_context(|| format!("read {}", folder.display()))?;
+fn extract(dir: &Path) -> Result<()> {
+    let files = dir.read_dir().with_context(|| format!("read {}", dir.display()))?;
     let files = files.flatten().map(|file| file.path());
-    let packages = files.filter(|path| path.extension().is_some_and(|end| end == "deb"));
+    let packages = files.filter(|path| path.extension().is_some_and(|ext| ext == "deb"));
     let packages: Vec<_> = packages.collect();
     if packages.is_empty() {
         bail!("apt-get has left no package");
     }
     packages.iter().try_for_each(|package| {
-        process::run(Command::new("dpkg").arg("--extract").arg(package).arg(folder))
+        process::run(Command::new("dpkg").arg("--extract").arg(package).arg(dir))
     })
 }
 
-fn download(packages: &[&str], folder: &Path) -> Result<()> {
+fn download(packages: &[&str], dir: &Path) -> Result<()> {
     let package = packages.iter().find(|package| is_listed(package));
     let package = package.with_context(|| format!("no package {}", packages.join(" or ")))?;
-    process::run(apt().args(["download", "-q", package]).current_dir(folder))
+    process::run(apt().args(["download", "-q", package]).current_dir(dir))
 }
 
 /// Whether the lists name a version that could be installed.

@@ -13,48 +13,48 @@ use crate::process;
 /// The program that Debian's maintainer scripts ask before they start a service. Exit code 101 forbids it.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
 /// A mark in the policy's file. By this, a later run recognises a policy that was left by a killed one.
-const MARK: &str = "# cargo xtask setup: starts nothing while it installs packages.";
+const MARKER: &str = "# cargo xtask setup: starts nothing while it installs packages.";
 
 /// The policy. It is removed when this is dropped.
-pub struct Kept {
-    ours: bool,
+pub struct PolicyGuard {
+    owned: bool,
 }
 
-impl Drop for Kept {
+impl Drop for PolicyGuard {
     fn drop(&mut self) {
-        if self.ours {
+        if self.owned {
             let _ = fs::remove_file(POLICY);
         }
     }
 }
 
 /// Installs the policy, unless the machine has another one.
-pub fn keep_services_stopped() -> Result<Kept> {
+pub fn block_service_starts() -> Result<PolicyGuard> {
     let path = Path::new(POLICY);
-    if path.exists() && !fs::read_to_string(path).is_ok_and(|text| text.contains(MARK)) {
-        return Ok(Kept { ours: false });
+    if path.exists() && !fs::read_to_string(path).is_ok_and(|text| text.contains(MARKER)) {
+        return Ok(PolicyGuard { owned: false });
     }
-    fs::write(path, text(std::process::id())).with_context(|| format!("write {POLICY}"))?;
-    let kept = Kept { ours: true };
+    fs::write(path, script(std::process::id())).with_context(|| format!("write {POLICY}"))?;
+    let guard = PolicyGuard { owned: true };
     let executable = fs::Permissions::from_mode(0o755);
     fs::set_permissions(path, executable).with_context(|| format!("make {POLICY} executable"))?;
-    Ok(kept)
+    Ok(guard)
 }
 
 /// The script of the policy. It forbids nothing after the process that wrote it has ended.
-fn text(pid: u32) -> String {
-    format!("#!/bin/sh\n{MARK}\n[ -d /proc/{pid} ] && exit 101\nexit 0\n")
+fn script(pid: u32) -> String {
+    format!("#!/bin/sh\n{MARKER}\n[ -d /proc/{pid} ] && exit 101\nexit 0\n")
 }
 
 /// Disables the services of newly installed packages at boot.
-pub fn keep_services_stopped_at_boot(packages: &[&str]) {
+pub fn disable_services(packages: &[&str]) {
     if !process::is_installed("systemctl") {
         return;
     }
     for package in packages {
         let unit = format!("{package}.service");
-        let known = ["/lib/systemd/system", "/usr/lib/systemd/system"];
-        if known.iter().any(|folder| Path::new(folder).join(&unit).exists()) {
+        let unit_dirs = ["/lib/systemd/system", "/usr/lib/systemd/system"];
+        if unit_dirs.iter().any(|dir| Path::new(dir).join(&unit).exists()) {
             let disabled = process::succeeds(Command::new("systemctl").args(["disable", &unit]));
             let outcome = if disabled { "does not start at boot" } else { "may start at boot" };
             println!("setup: {unit} {outcome}");
@@ -67,11 +67,11 @@ mod tests {
     use super::*;
 
     fn code(pid: u32) -> Option<i32> {
-        Command::new("sh").args(["-c", &text(pid)]).status().unwrap().code()
+        Command::new("sh").args(["-c", &script(pid)]).status().unwrap().code()
     }
 
     #[test]
-    fn the_policy_ends_with_the_process_that_made_it() {
+    fn policy_expires_with_its_process() {
         assert_eq!(code(std::process::id()), Some(101));
         assert_eq!(code(u32::MAX), Some(0));
     }

@@ -4,11 +4,10 @@ mod comments;
 mod cycles;
 mod docs;
 mod errors;
-mod foreign;
 mod imports;
 mod lints;
 mod logs;
-mod marks;
+mod markers;
 mod messages;
 mod names;
 mod panics;
@@ -16,6 +15,7 @@ mod paths;
 mod purity;
 mod size;
 mod sleeps;
+mod third_party;
 mod threat_model;
 mod unsafety;
 
@@ -43,27 +43,27 @@ const SOURCE_RULES: &[SourceRule] = &[
 
 /// Everything that is wrong, in no particular order.
 pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for rule in SOURCE_RULES {
-        found.extend(tree.sources.iter().flat_map(rule));
+        violations.extend(tree.sources.iter().flat_map(rule));
     }
     for file in &tree.files {
-        found.extend(marks::check(file));
-        found.extend(paths::check(file));
+        violations.extend(markers::check(file));
+        violations.extend(paths::check(file));
     }
-    found.extend(cycles::check(&tree.sources));
-    found.extend(imports::check(packages));
-    found.extend(foreign::check(packages));
-    found.extend(docs::check(tree, packages));
-    found.extend(threat_model::check(tree));
-    found
+    violations.extend(cycles::check(&tree.sources));
+    violations.extend(imports::check(packages));
+    violations.extend(third_party::check(packages));
+    violations.extend(docs::check(tree, packages));
+    violations.extend(threat_model::check(tree));
+    violations
 }
 
 /// The manifest of a package, for what concerns it as a whole.
 fn manifest(package: &Package) -> String {
-    match package.folder.as_str() {
+    match package.dir.as_str() {
         "" => "Cargo.toml".into(),
-        folder => format!("{folder}/Cargo.toml"),
+        dir => format!("{dir}/Cargo.toml"),
     }
 }
 
@@ -85,20 +85,20 @@ mod fixture {
     }
 
     /// Lines of violations.
-    pub fn lines(found: &[Violation]) -> Vec<usize> {
-        found.iter().map(|violation| violation.line).collect()
+    pub fn lines(violations: &[Violation]) -> Vec<usize> {
+        violations.iter().map(|violation| violation.line).collect()
     }
 
     /// A package with these dependencies; `+name` is one for tests.
     pub fn package(name: &str, dependencies: &[&str]) -> Package {
-        let dependencies = dependencies.iter().map(|word| Dependency {
-            name: word.trim_start_matches('+').to_owned(),
-            dev: word.starts_with('+'),
+        let dependencies = dependencies.iter().map(|spec| Dependency {
+            name: spec.trim_start_matches('+').to_owned(),
+            dev: spec.starts_with('+'),
         });
         let short = name.strip_prefix("swarm-").unwrap_or(name);
         Package {
             name: name.into(),
-            folder: format!("crates/{short}"),
+            dir: format!("crates/{short}"),
             dependencies: dependencies.collect(),
         }
     }

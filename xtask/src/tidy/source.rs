@@ -1,23 +1,23 @@
 //! One Rust file, taken apart once for all rules: what it declares, which lines are tests, its words. Pure.
 
 mod references;
+mod tokens;
 mod visit;
-mod words;
 
 use anyhow::Result;
 
 pub use references::Reference;
-pub use words::Word;
+pub use tokens::Token;
 
 /// Lines from the first to the last, both included, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lines {
+pub struct LineRange {
     pub first: usize,
     pub last: usize,
 }
 
-impl Lines {
-    fn has(self, line: usize) -> bool {
+impl LineRange {
+    fn contains(self, line: usize) -> bool {
         (self.first..=self.last).contains(&line)
     }
 
@@ -31,7 +31,7 @@ impl Lines {
 #[derive(Debug)]
 pub struct Function {
     pub name: String,
-    pub lines: Lines,
+    pub lines: LineRange,
 }
 
 /// `mod name;` or `mod name { … }`.
@@ -40,9 +40,9 @@ pub struct Module {
     pub name: String,
     pub line: usize,
     /// Its code is in a file of its own.
-    pub elsewhere: bool,
+    pub is_external: bool,
     /// Names of the modules in this file around it.
-    pub within: Vec<String>,
+    pub parents: Vec<String>,
 }
 
 /// `#[allow(…)]` or `#[expect(…)]`.
@@ -52,7 +52,7 @@ pub struct LintAttribute {
     pub lints: String,
     pub has_reason: bool,
     /// What it is attached to.
-    pub lines: Lines,
+    pub lines: LineRange,
 }
 
 /// Text of an `#[error("…")]`.
@@ -72,7 +72,7 @@ pub struct Sleep {
 
 /// What there is in a file.
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct Outline {
     pub has_module_doc: bool,
     pub forbids_unsafe: bool,
     pub functions: Vec<Function>,
@@ -85,9 +85,9 @@ pub struct Facts {
     pub ignored: Vec<usize>,
     pub sleeps: Vec<Sleep>,
     /// Items that exist only for tests.
-    pub tests: Vec<Lines>,
+    pub tests: Vec<LineRange>,
     /// Tests whose clock is not the machine's.
-    pub paused: Vec<Lines>,
+    pub paused: Vec<LineRange>,
 }
 
 /// A parsed file.
@@ -95,9 +95,9 @@ pub struct Facts {
 pub struct Source {
     pub path: String,
     pub text: String,
-    pub facts: Facts,
+    pub outline: Outline,
     /// Every word and sign outside of comments.
-    pub words: Vec<Word>,
+    pub tokens: Vec<Token>,
     /// What it uses of its own crate.
     pub references: Vec<Reference>,
     /// The whole file is compiled for tests only.
@@ -108,13 +108,13 @@ impl Source {
     /// Takes a file apart; fails where rustc would too.
     pub fn parse(path: &str, text: &str) -> Result<Self> {
         let file = syn::parse_file(text)?;
-        let words = words::of(text.parse().map_err(|error| anyhow::anyhow!("{error}"))?);
+        let tokens = tokens::flatten(text.parse().map_err(|error| anyhow::anyhow!("{error}"))?);
         Ok(Self {
             path: path.to_owned(),
             text: text.to_owned(),
-            facts: visit::facts(&file),
-            references: references::of(&words),
-            words,
+            outline: visit::outline(&file),
+            references: references::find(&tokens),
+            tokens,
             is_test: is_test_path(path),
         })
     }
@@ -126,39 +126,40 @@ impl Source {
 
     /// Whether this line is marked as one for tests, wherever its file lies.
     pub fn is_marked_test(&self, line: usize) -> bool {
-        self.facts.tests.iter().any(|lines| lines.has(line))
+        self.outline.tests.iter().any(|lines| lines.contains(line))
     }
 
     /// Whether time passes there by itself, as soon as nothing else happens.
     pub fn is_paused(&self, line: usize) -> bool {
-        self.facts.paused.iter().any(|lines| lines.has(line))
+        self.outline.paused.iter().any(|lines| lines.contains(line))
     }
 
     /// Whether a lint is lifted there with a reason.
-    pub fn lifts(&self, lint: &str, line: usize) -> bool {
-        let mut lints = self.facts.lints.iter();
-        lints.any(|lifted| {
-            lifted.has_reason && lifted.lints.contains(lint) && lifted.lines.has(line)
+    pub fn suppresses(&self, lint: &str, line: usize) -> bool {
+        let mut lints = self.outline.lints.iter();
+        lints.any(|attribute| {
+            attribute.has_reason && attribute.lints.contains(lint) && attribute.lines.contains(line)
         })
     }
 
     /// Paths, without `.rs`, of the modules elsewhere that only tests have.
     pub fn test_modules(&self) -> Vec<String> {
-        let here = self.module_folder();
-        let declared = self.facts.modules.iter().filter(|m| m.elsewhere && self.in_test(m.line));
-        let place = |module: &Module| {
-            let parts = module.within.iter().chain([&module.name]).map(String::as_str);
-            std::iter::once(here.as_str()).chain(parts).collect::<Vec<_>>().join("/")
+        let base = self.module_dir();
+        let declared =
+            self.outline.modules.iter().filter(|m| m.is_external && self.in_test(m.line));
+        let path_of = |module: &Module| {
+            let parts = module.parents.iter().chain([&module.name]).map(String::as_str);
+            std::iter::once(base.as_str()).chain(parts).collect::<Vec<_>>().join("/")
         };
-        declared.map(place).collect()
+        declared.map(path_of).collect()
     }
 
     /// The folder in which this file's modules are looked for.
-    fn module_folder(&self) -> String {
+    fn module_dir(&self) -> String {
         let whole = self.path.strip_suffix(".rs").unwrap_or(&self.path);
-        let (folder, stem) = whole.rsplit_once('/').unwrap_or(("", whole));
+        let (dir, stem) = whole.rsplit_once('/').unwrap_or(("", whole));
         match stem {
-            "lib" | "main" | "mod" => folder.to_owned(),
+            "lib" | "main" | "mod" => dir.to_owned(),
             _ => whole.to_owned(),
         }
     }
@@ -169,9 +170,9 @@ impl Source {
     }
 
     /// Where these words follow one another: the line of the first.
-    pub fn places(&self, sequence: &[&str]) -> Vec<usize> {
-        let fits = |window: &&[Word]| window.iter().zip(sequence).all(|(w, s)| w.text == *s);
-        self.words.windows(sequence.len()).filter(fits).map(|window| window[0].line).collect()
+    pub fn find_tokens(&self, sequence: &[&str]) -> Vec<usize> {
+        let is_match = |window: &&[Token]| window.iter().zip(sequence).all(|(w, s)| w.text == *s);
+        self.tokens.windows(sequence.len()).filter(is_match).map(|window| window[0].line).collect()
     }
 }
 

@@ -41,11 +41,11 @@ impl Tree {
                 files.push(TextFile { path: path.to_owned(), text });
             }
         }
-        Self::of(files)
+        Self::from_files(files)
     }
 
     /// A tree of files in memory.
-    pub fn of(files: Vec<TextFile>) -> Result<Self> {
+    pub fn from_files(files: Vec<TextFile>) -> Result<Self> {
         let rust = files.iter().filter(|file| file.path.ends_with(".rs"));
         let parse = |file: &TextFile| {
             Source::parse(&file.path, &file.text).with_context(|| format!("parse {}", file.path))
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_module_declared_for_tests_is_a_test_with_all_beneath_it() {
+    fn marks_cfg_test_modules_recursively() {
         let file = |path: &str, text: &str| TextFile { path: path.into(), text: text.into() };
-        let tree = Tree::of(vec![
+        let tree = Tree::from_files(vec![
             file("crates/a/src/lib.rs", "#[cfg(test)]\nmod bed;\nmod real;"),
             file("crates/a/src/bed.rs", ""),
             file("crates/a/src/bed/sheet.rs", ""),

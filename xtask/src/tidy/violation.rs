@@ -16,7 +16,7 @@ pub struct Violation {
 
 impl Violation {
     /// The crate or folder of the file.
-    pub fn part(&self) -> String {
+    pub fn area(&self) -> String {
         let depth = if self.path.starts_with("crates/") { 2 } else { 1 };
         self.path.split('/').take(depth).collect::<Vec<_>>().join("/")
     }

@@ -36,7 +36,7 @@ fn boot(directory: &Path, suites: &[&str]) -> Result<Child> {
     command.arg("-initrd").arg(directory.join("initramfs"));
     // The kernel passes parameters that it does not know to init as environment variables.
     command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet SUITES={}", suites.join(",")));
-    println!("$ {}", process::line(&command));
+    println!("$ {}", process::display(&command));
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     command.spawn().context("start the emulator")
 }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_finished_run_with_checks_and_no_failure_succeeds() {
+    fn succeeds_only_if_finished_without_failures() {
         assert!(results(&["PASS a", "DONE"]).verdict().is_ok());
         for lines in [&["PASS a"][..], &["DONE"], &["PASS a", "FAIL b", "DONE"]] {
             assert!(results(lines).verdict().is_err(), "{lines:?}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Task};
 use swarm_dns::stub::SERVER;
-use swarm_overlay_net::answering;
+use swarm_overlay_net::ping_all;
 
 use super::Findings;
 use crate::assignment::Assignments;
@@ -18,158 +18,167 @@ use crate::networks::Networks;
 /// The resolver on the same machine, and the kernels of containers, answer within this time.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Containers that are tested at the same time. Each takes a thread.
-const PARALLEL: usize = 16;
+const MAX_CONCURRENCY: usize = 16;
 
 /// What one container should find.
 #[derive(Debug, Default)]
-struct Expected {
+struct Checks {
     names: Vec<(String, BTreeSet<Ipv4Addr>)>,
     addresses: Vec<Ipv4Addr>,
 }
 
 /// What a container did not find.
 #[derive(Debug, Default)]
-struct Missed {
+struct Failures {
     names: Vec<(String, String)>,
     addresses: BTreeSet<Ipv4Addr>,
 }
 
-pub(super) async fn look(networks: &Networks, set: &Assignments) -> Findings {
-    let here: BTreeSet<String> = networks.sandboxes().await.into_iter().collect();
+pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
+    let local_tasks: BTreeSet<String> = networks.sandboxes().await.into_iter().collect();
     let mut covered = BTreeSet::new();
-    let tasks = set.tasks.values().filter(|task| here.contains(&task.id));
-    let tests: Vec<(Arc<Task>, Expected)> =
-        tasks.map(|task| (task.clone(), expected(set, task, &mut covered))).collect();
-    let mut found = Findings::default();
-    for (_, expected) in &tests {
-        expected.names.iter().for_each(|_| found.count("names"));
-        expected.addresses.iter().for_each(|_| found.count("addresses"));
+    let tasks = set.tasks.values().filter(|task| local_tasks.contains(&task.id));
+    let tests: Vec<(Arc<Task>, Checks)> =
+        tasks.map(|task| (task.clone(), checks(set, task, &mut covered))).collect();
+    let mut findings = Findings::default();
+    for (_, checks) in &tests {
+        checks.names.iter().for_each(|_| findings.count("names"));
+        checks.addresses.iter().for_each(|_| findings.count("addresses"));
     }
-    let running = tests.into_iter().map(|(task, expected)| {
+    let probes = tests.into_iter().map(|(task, checks)| {
         let networks = networks.clone();
         async move {
-            let missed = networks.within(&task.id, move || expected.run()).await;
-            (task, missed)
+            let failures = networks.run_in_sandbox(&task.id, move || checks.run()).await;
+            (task, failures)
         }
     });
-    let mut all = futures::stream::iter(running).buffer_unordered(PARALLEL);
-    while let Some((task, missed)) = all.next().await {
-        match missed {
-            Ok(missed) => add_findings(set, &task, missed, &mut found),
+    let mut results = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
+    while let Some((task, failures)) = results.next().await {
+        match failures {
+            Ok(failures) => add_findings(set, &task, failures, &mut findings),
             // The container has ended since it was listed.
             Err(error) => {
                 tracing::debug!(task = %task.id, %error, "could not test from within a container")
             }
         }
     }
-    found
+    findings
 }
 
 /// Everything in a network for its first container, and the name of its own service for each other one.
-fn expected(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Expected {
-    let mut expected = Expected::default();
+fn checks(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Checks {
+    let mut checks = Checks::default();
     let networks = task.networks.iter().filter_map(|n| set.networks.get(&n.network_id));
     for network in networks.filter(|n| n.spec.as_ref().is_none_or(|spec| !spec.ingress)) {
         let first = covered.insert(network.id.clone());
-        let own = |e: &&EndpointAssignment| first || e.service_id == task.service_id;
-        for endpoint in set.endpoints_on(&network.id).filter(own) {
-            expected.names.extend(name(network, endpoint));
+        let is_relevant = |e: &&EndpointAssignment| first || e.service_id == task.service_id;
+        for endpoint in set.endpoints_on(&network.id).filter(is_relevant) {
+            checks.names.extend(expected_record(network, endpoint));
             if first {
-                expected.addresses.extend(addresses(endpoint));
+                checks.addresses.extend(expected_addresses(endpoint));
             }
         }
     }
-    expected
+    checks
 }
 
 /// The service's name in the network, and the addresses that it should resolve to.
-fn name(
+fn expected_record(
     network: &NetworkAssignment,
     endpoint: &EndpointAssignment,
 ) -> Option<(String, BTreeSet<Ipv4Addr>)> {
-    let tasks = || ready(endpoint).filter_map(|backend| backend.address.parse().ok()).collect();
-    let meant: BTreeSet<Ipv4Addr> =
+    let tasks =
+        || ready_backends(endpoint).filter_map(|backend| backend.address.parse().ok()).collect();
+    let expected: BTreeSet<Ipv4Addr> =
         endpoint.virtual_ip.parse().map_or_else(|_| tasks(), |address| [address].into());
     let name = format!("{}.{}", endpoint.service_name, network.name);
     // The probing container may be in another stack.
     let exported = |name: &String| name.eq_ignore_ascii_case(&endpoint.service_name);
     let is_visible = !endpoint.dns_scoped || endpoint.exported_names.iter().any(exported);
     // Another service may have the name of one that was removed.
-    (!meant.is_empty() && !endpoint.pending_delete && is_visible).then_some((name, meant))
+    (!expected.is_empty() && !endpoint.pending_delete && is_visible).then_some((name, expected))
 }
 
 /// The addresses that must answer: those of the tasks, and the virtual address if there is one.
-fn addresses(endpoint: &EndpointAssignment) -> Vec<Ipv4Addr> {
-    let mut all: Vec<Ipv4Addr> = ready(endpoint).filter_map(|b| b.address.parse().ok()).collect();
-    if !all.is_empty() {
-        all.extend(endpoint.virtual_ip.parse::<Ipv4Addr>().ok());
+fn expected_addresses(endpoint: &EndpointAssignment) -> Vec<Ipv4Addr> {
+    let mut addresses: Vec<Ipv4Addr> =
+        ready_backends(endpoint).filter_map(|b| b.address.parse().ok()).collect();
+    if !addresses.is_empty() {
+        addresses.extend(endpoint.virtual_ip.parse::<Ipv4Addr>().ok());
     }
-    all
+    addresses
 }
 
-fn ready(endpoint: &EndpointAssignment) -> impl Iterator<Item = &Backend> {
+fn ready_backends(endpoint: &EndpointAssignment) -> impl Iterator<Item = &Backend> {
     endpoint.backends.iter().filter(|backend| backend.ready)
 }
 
-impl Expected {
+impl Checks {
     /// Runs the test, on a thread in the container's network namespace.
-    fn run(self) -> Missed {
-        let mut missed = Missed::default();
-        for (name, meant) in self.names {
+    fn run(self) -> Failures {
+        let mut failures = Failures::default();
+        for (name, expected) in self.names {
             match swarm_dns::resolve(SERVER, &name, TIMEOUT) {
-                Ok(found) if found == meant => {}
-                Ok(found) => {
-                    let why = format!("it is {}, and should be {}", list(&found), list(&meant));
-                    missed.names.push((name, why));
+                Ok(actual) if actual == expected => {}
+                Ok(actual) => {
+                    let reason = format!(
+                        "it is {}, and should be {}",
+                        format_addresses(&actual),
+                        format_addresses(&expected)
+                    );
+                    failures.names.push((name, reason));
                 }
-                Err(error) => missed.names.push((name, format!("no answer: {error}"))),
+                Err(error) => failures.names.push((name, format!("no answer: {error}"))),
             }
         }
-        let answered = answering(&self.addresses, TIMEOUT).unwrap_or_default();
-        missed.addresses = self.addresses.into_iter().collect();
-        missed.addresses.retain(|address| !answered.contains(address));
-        missed
+        let reachable = ping_all(&self.addresses, TIMEOUT).unwrap_or_default();
+        failures.addresses = self.addresses.into_iter().collect();
+        failures.addresses.retain(|address| !reachable.contains(address));
+        failures
     }
 }
 
-fn list(addresses: &BTreeSet<Ipv4Addr>) -> String {
+fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
     if addresses.is_empty() {
         return "nothing".into();
     }
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-fn add_findings(set: &Assignments, task: &Task, missed: Missed, found: &mut Findings) {
+fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &mut Findings) {
     let from = format!("from task {}", task.full_name());
-    for (name, why) in missed.names {
+    for (name, reason) in failures.names {
         let remedy = "if it lasts, restart swarmd on this node: containers go on meanwhile";
-        found.add(format!("name {name}"), format!("{from}, {why}"), remedy);
+        findings.add(format!("name {name}"), format!("{from}, {reason}"), remedy);
     }
     // By network and node: if packets between two nodes are lost, all tasks on the other node are silent.
-    let mut silent: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
+    let mut unreachable: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
     for endpoint in set.endpoints.values() {
         let Some(network) = set.networks.get(&endpoint.network_id) else { continue };
-        let is_missed = |address: &str| {
-            address.parse().is_ok_and(|address: Ipv4Addr| missed.addresses.contains(&address))
+        let has_failed = |address: &str| {
+            address.parse().is_ok_and(|address: Ipv4Addr| failures.addresses.contains(&address))
         };
         if !task.networks.iter().any(|n| n.network_id == network.id) {
             continue;
         }
-        if is_missed(&endpoint.virtual_ip) {
+        if has_failed(&endpoint.virtual_ip) {
             let (service, address) = (&endpoint.service_name, &endpoint.virtual_ip);
             let subject = format!("virtual address {address} of service {service}");
             let remedy = "see whether its tasks answer: swarmctl service ps";
-            found.add(subject, format!("{from}, nobody answers it"), remedy);
+            findings.add(subject, format!("{from}, nobody answers it"), remedy);
         }
-        for backend in ready(endpoint).filter(|backend| is_missed(&backend.address)) {
-            silent.entry((&network.name, &backend.node_id)).or_default().push(&backend.task_name);
+        for backend in ready_backends(endpoint).filter(|backend| has_failed(&backend.address)) {
+            unreachable
+                .entry((&network.name, &backend.node_id))
+                .or_default()
+                .push(&backend.task_name);
         }
     }
-    for ((network, node_id), tasks) in silent {
-        let there = set.peers.get(node_id).map_or("this node", |peer| &peer.hostname);
-        let (many, first) = (tasks.len(), tasks[0]);
-        let subject = format!("network {network}: {many} task(s) on {there}, such as {first}");
+    for ((network, node_id), tasks) in unreachable {
+        let hostname = set.peers.get(node_id).map_or("this node", |peer| &peer.hostname);
+        let (count, first) = (tasks.len(), tasks[0]);
+        let subject = format!("network {network}: {count} task(s) on {hostname}, such as {first}");
         let remedy = "see that the nodes' data-path addresses reach each other over UDP";
-        found.add(subject, format!("{from}, they do not answer"), remedy);
+        findings.add(subject, format!("{from}, they do not answer"), remedy);
     }
 }

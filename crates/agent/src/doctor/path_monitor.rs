@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use swarm_api::time::{timestamp, to_proto};
-use swarm_api::{NetworkFindings, NetworkSpec, NetworkWay, PeerAssignment, TunnelState};
+use swarm_api::{NetworkProbeResult, NetworkSpec, PeerAssignment, PeerPath, TunnelState};
 use swarm_overlay_net::{NetError, NodeNet, PathReport, ProbeReport, TunnelStatus};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -18,7 +18,7 @@ use crate::assignment::Assignments;
 /// Time between two tests of all networks.
 const INTERVAL: Duration = Duration::from_secs(300);
 /// Pause before the first test: nodes that start together have found each other by then.
-const FIRST_PAUSE: Duration = Duration::from_secs(20);
+const INITIAL_DELAY: Duration = Duration::from_secs(20);
 
 /// Tests the paths of this node's networks. Clones share the findings.
 #[derive(Clone)]
@@ -26,25 +26,25 @@ pub struct PathMonitor {
     net: NodeNet,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     /// The last findings by network.
-    found: Arc<Mutex<BTreeMap<String, NetworkFindings>>>,
+    results: Arc<Mutex<BTreeMap<String, NetworkProbeResult>>>,
 }
 
 impl PathMonitor {
     pub fn new(net: NodeNet, assignments: watch::Receiver<Option<Arc<Assignments>>>) -> Self {
-        Self { net, assignments, found: Arc::default() }
+        Self { net, assignments, results: Arc::default() }
     }
 
     /// Tests all networks again and again until cancelled.
     pub async fn run(self, cancel: CancellationToken) {
-        let mut pause = FIRST_PAUSE;
-        while cancel.run_until_cancelled(sleep(pause)).await.is_some() {
-            pause = INTERVAL;
-            let set = self.set();
-            let spanning = set.networks.values().filter(|network| network.vni != 0);
-            let ids: BTreeSet<&String> = spanning.map(|network| &network.id).collect();
-            self.found.lock().retain(|id, _| ids.contains(id));
+        let mut delay = INITIAL_DELAY;
+        while cancel.run_until_cancelled(sleep(delay)).await.is_some() {
+            delay = INTERVAL;
+            let set = self.current_assignments();
+            let overlays = set.networks.values().filter(|network| network.vni != 0);
+            let ids: BTreeSet<&String> = overlays.map(|network| &network.id).collect();
+            self.results.lock().retain(|id, _| ids.contains(id));
             for id in ids {
-                if let Err(error) = self.examine(id).await {
+                if let Err(error) = self.probe(id).await {
                     tracing::debug!(network = %id, %error, "could not test the paths of a network");
                 }
             }
@@ -52,11 +52,15 @@ impl PathMonitor {
     }
 
     /// The last findings, or new ones if `fresh` or if there are none yet.
-    pub async fn find(&self, network_id: &str, fresh: bool) -> Result<NetworkFindings, NetError> {
-        let known = self.found.lock().get(network_id).cloned();
-        match known {
-            Some(known) if !fresh => Ok(known),
-            _ => self.examine(network_id).await,
+    pub async fn get_or_probe(
+        &self,
+        network_id: &str,
+        refresh: bool,
+    ) -> Result<NetworkProbeResult, NetError> {
+        let cached = self.results.lock().get(network_id).cloned();
+        match cached {
+            Some(cached) if !refresh => Ok(cached),
+            _ => self.probe(network_id).await,
         }
     }
 
@@ -66,29 +70,29 @@ impl PathMonitor {
     }
 
     /// Chains of this host's firewall that drop packets to that port.
-    pub async fn closed_chains(&self, encrypted: bool) -> Result<Vec<String>, NetError> {
+    pub async fn blocking_chains(&self, encrypted: bool) -> Result<Vec<String>, NetError> {
         self.net.chains_blocking_nodes(encrypted).await
     }
 
-    async fn examine(&self, network_id: &str) -> Result<NetworkFindings, NetError> {
-        let found = self.net.probe(network_id).await?;
+    async fn probe(&self, network_id: &str) -> Result<NetworkProbeResult, NetError> {
+        let report = self.net.probe(network_id).await?;
         let status = self.net.tunnel_status().await?;
-        let set = self.set();
+        let set = self.current_assignments();
         let network = set.networks.get(network_id);
         let encrypted = network.and_then(|n| n.spec.as_ref()).is_none_or(NetworkSpec::is_encrypted);
-        let is_read = encrypted && found.readable > 0;
-        if is_read || found.paths.iter().any(|path| path.accepts_forged) {
+        let has_plaintext = encrypted && report.plaintext_packets > 0;
+        if has_plaintext || report.paths.iter().any(|path| path.accepts_spoofed) {
             let name = network.map_or(network_id, |n| &n.name);
             tracing::error!(
                 network = name,
-                ?found,
+                ?report,
                 "a network takes packets from others than its nodes"
             );
         }
         let tunnels = status.filter(|_| encrypted);
-        let findings = to_message(found, tunnels.as_ref(), SystemTime::now());
-        let before = self.found.lock().insert(network_id.to_owned(), findings.clone());
-        for peer in newly_unreachable(before.as_ref(), &findings, &set) {
+        let result = to_message(report, tunnels.as_ref(), SystemTime::now());
+        let previous = self.results.lock().insert(network_id.to_owned(), result.clone());
+        for peer in newly_unreachable(previous.as_ref(), &result, &set) {
             let (node, address, port) =
                 (&peer.hostname, &peer.data_path_addr, self.port(encrypted));
             let name = network.map_or(network_id, |n| &n.name);
@@ -98,36 +102,36 @@ impl PathMonitor {
                 "no packet comes back from UDP {port} of {address}: swarmctl doctor says what to do"
             );
         }
-        Ok(findings)
+        Ok(result)
     }
 
-    fn set(&self) -> Arc<Assignments> {
+    fn current_assignments(&self) -> Arc<Assignments> {
         self.assignments.borrow().clone().unwrap_or_default()
     }
 }
 
 /// Nodes that answer the managers but not this node, unless that was found before.
 fn newly_unreachable<'a>(
-    before: Option<&NetworkFindings>,
-    now: &NetworkFindings,
+    previous: Option<&NetworkProbeResult>,
+    current: &NetworkProbeResult,
     set: &'a Assignments,
 ) -> Vec<&'a PeerAssignment> {
-    let silent = |found: &NetworkFindings| -> BTreeSet<String> {
-        let ways = found.ways.iter().filter(|way| way.exchange.is_none());
-        ways.map(|way| way.node_id.clone()).collect()
+    let unreachable = |result: &NetworkProbeResult| -> BTreeSet<String> {
+        let paths = result.paths.iter().filter(|path| path.rtt.is_none());
+        paths.map(|path| path.node_id.clone()).collect()
     };
-    let before = before.map(silent).unwrap_or_default();
-    let peers = silent(now).into_iter().filter(|id| !before.contains(id));
+    let previous = previous.map(unreachable).unwrap_or_default();
+    let peers = unreachable(current).into_iter().filter(|id| !previous.contains(id));
     peers.filter_map(|id| Some(&**set.peers.get(&id)?)).filter(|peer| peer.ready).collect()
 }
 
 /// Converts the findings for the managers.
 fn to_message(
-    found: ProbeReport,
+    report: ProbeReport,
     tunnels: Option<&TunnelStatus>,
     now: SystemTime,
-) -> NetworkFindings {
-    let way = |path: PathReport| {
+) -> NetworkProbeResult {
+    let to_path = |path: PathReport| {
         let node_id = path.node;
         let tunnel = tunnels.and_then(|t| t.peers.get(&node_id)).map(|peer| TunnelState {
             endpoint: peer.endpoint.clone(),
@@ -135,19 +139,19 @@ fn to_message(
             sent_bytes: peer.sent.bytes,
             received_bytes: peer.received.bytes,
         });
-        NetworkWay {
+        PeerPath {
             node_id,
-            exchange: path.round_trip.map(to_proto),
-            carries: path.mtu,
-            admits_forged: path.accepts_forged,
+            rtt: path.round_trip.map(to_proto),
+            path_mtu: path.mtu,
+            accepts_spoofed: path.accepts_spoofed,
             tunnel,
         }
     };
-    NetworkFindings {
-        found_at: Some(timestamp(now)),
-        mtu: found.mtu,
-        readable: found.readable,
-        ways: found.paths.into_iter().map(way).collect(),
+    NetworkProbeResult {
+        probed_at: Some(timestamp(now)),
+        mtu: report.mtu,
+        plaintext_packets: report.plaintext_packets,
+        paths: report.paths.into_iter().map(to_path).collect(),
     }
 }
 
@@ -156,23 +160,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_node_is_told_of_once_and_not_while_the_managers_do_not_hear_it() {
+    fn reports_unreachable_peer_once_and_skips_down_nodes() {
         let mut set = Assignments::default();
         for (id, ready) in [("n1", true), ("n2", false), ("n3", true)] {
             let peer = PeerAssignment { id: id.into(), ready, ..PeerAssignment::default() };
             set.peers.insert(id.into(), peer.into());
         }
-        let found = |silent: &[&str]| {
-            let way = |id: &&str| NetworkWay { node_id: (*id).into(), ..NetworkWay::default() };
-            NetworkFindings { ways: silent.iter().map(way).collect(), ..NetworkFindings::default() }
+        let probe_result = |unreachable: &[&str]| {
+            let path = |id: &&str| PeerPath { node_id: (*id).into(), ..PeerPath::default() };
+            NetworkProbeResult {
+                paths: unreachable.iter().map(path).collect(),
+                ..NetworkProbeResult::default()
+            }
         };
-        let told = |before: Option<&NetworkFindings>, now: &[&str]| -> Vec<String> {
-            newly_unreachable(before, &found(now), &set)
+        let reported = |previous: Option<&NetworkProbeResult>, current: &[&str]| -> Vec<String> {
+            newly_unreachable(previous, &probe_result(current), &set)
                 .iter()
                 .map(|peer| peer.id.clone())
                 .collect()
         };
-        assert_eq!(told(None, &["n1", "n2"]), ["n1"]);
-        assert_eq!(told(Some(&found(&["n1"])), &["n1", "n3"]), ["n3"]);
+        assert_eq!(reported(None, &["n1", "n2"]), ["n1"]);
+        assert_eq!(reported(Some(&probe_result(&["n1"])), &["n1", "n3"]), ["n3"]);
     }
 }

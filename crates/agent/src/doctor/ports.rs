@@ -14,9 +14,9 @@ use super::Findings;
 use crate::assignment::Assignments;
 
 /// Longest wait for a connection.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connections that are tried at the same time.
-const PARALLEL: usize = 64;
+const MAX_CONCURRENCY: usize = 64;
 
 /// One published port of one node.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,43 +27,45 @@ struct PublishedPort {
     target: u32,
 }
 
-pub(super) async fn look(set: &Assignments, own_id: &str, own_address: &str) -> Findings {
-    let mut found = Findings::default();
-    let ports = open_ports(set, own_id, own_address);
-    ports.iter().for_each(|_| found.count("published ports"));
-    let tried = ports.into_iter().map(|port| async move {
-        let connected = timeout(TIMEOUT, TcpStream::connect(port.addr)).await;
-        let why = match connected {
+pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str) -> Findings {
+    let mut findings = Findings::default();
+    let ports = open_ports(set, local_id, local_address);
+    ports.iter().for_each(|_| findings.count("published ports"));
+    let attempts = ports.into_iter().map(|port| async move {
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(port.addr)).await;
+        let reason = match connected {
             Ok(Ok(_)) => return None,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {TIMEOUT:?}"),
+            Err(_) => format!("no answer within {CONNECT_TIMEOUT:?}"),
         };
-        Some((port, why))
+        Some((port, reason))
     });
-    let mut tried = futures::stream::iter(tried).buffer_unordered(PARALLEL);
-    while let Some(outcome) = tried.next().await {
-        let Some((PublishedPort { addr, node, service, target }, why)) = outcome else { continue };
+    let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
+    while let Some(outcome) = attempts.next().await {
+        let Some((PublishedPort { addr, node, service, target }, reason)) = outcome else {
+            continue;
+        };
         let subject = format!("published port {addr} of {node} (service {service})");
         let remedy = format!(
             "see that its tasks listen on port {target} of all their addresses, and that no \
              firewall is in the way"
         );
-        found.add(subject, why, remedy);
+        findings.add(subject, reason, remedy);
     }
-    found
+    findings
 }
 
 /// The ports that must be open: those of services with a task that takes requests.
-fn open_ports(set: &Assignments, own_id: &str, own_address: &str) -> Vec<PublishedPort> {
+fn open_ports(set: &Assignments, local_id: &str, local_address: &str) -> Vec<PublishedPort> {
     let peers: BTreeMap<&str, _> = set.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
-    let after = peers.range(own_id..).chain(peers.range(..own_id));
+    let after = peers.range(local_id..).chain(peers.range(..local_id));
     let next = after.map(|(_, peer)| peer).find(|peer| peer.ready);
     let mut open = Vec::new();
     for endpoint in set.endpoints.values() {
         let ports = endpoint.ports.iter().filter(|port| port.protocol() == Protocol::Tcp);
         for port in ports {
             if let Some(address) =
-                address_on(port, own_address).filter(|_| is_open(endpoint, port, own_id))
+                local_address_for(port, local_address).filter(|_| is_open(endpoint, port, local_id))
             {
                 open.extend(published_port(endpoint, port, address, "this node"));
             }
@@ -78,11 +80,11 @@ fn open_ports(set: &Assignments, own_id: &str, own_address: &str) -> Vec<Publish
 }
 
 /// The address of the port on this node; `None` if the port is not published here.
-fn address_on<'a>(port: &'a PortConfig, own: &'a str) -> Option<&'a str> {
+fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option<&'a str> {
     let loopback = port.host_ip.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     match port.host_ip.as_str() {
-        "" => Some(own),
-        address if loopback || address == own => Some(address),
+        "" => Some(local_address),
+        address if loopback || address == local_address => Some(address),
         _ => None,
     }
 }
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
     use swarm_api::{Backend, PeerAssignment};
 
-    fn set(port: PortConfig, ready: bool) -> Assignments {
+    fn assignments(port: PortConfig, ready: bool) -> Assignments {
         let backend = Backend { node_id: "b".into(), ready, ..Backend::default() };
         let endpoint = EndpointAssignment {
             service_name: "web".into(),
@@ -132,20 +134,26 @@ mod tests {
         }
     }
 
-    fn tried(set: &Assignments, own: &str) -> Vec<String> {
-        open_ports(set, own, "192.0.2.3").iter().map(|port| port.addr.to_string()).collect()
+    fn checked_addrs(set: &Assignments, local_id: &str) -> Vec<String> {
+        open_ports(set, local_id, "192.0.2.3").iter().map(|port| port.addr.to_string()).collect()
     }
 
     #[test]
-    fn a_node_tries_its_own_ports_and_those_of_the_next_that_is_up() {
+    fn checks_local_ports_and_next_ready_peer() {
         let port = PortConfig { published: 80, ..PortConfig::default() };
-        assert_eq!(tried(&set(port.clone(), true), "c"), ["192.0.2.3:80", "192.0.2.1:80"]);
-        assert!(tried(&set(port.clone(), false), "c").is_empty(), "nobody is there to answer");
+        assert_eq!(
+            checked_addrs(&assignments(port.clone(), true), "c"),
+            ["192.0.2.3:80", "192.0.2.1:80"]
+        );
+        assert!(
+            checked_addrs(&assignments(port.clone(), false), "c").is_empty(),
+            "nobody is there to answer"
+        );
         let local = PortConfig { local: true, ..port.clone() };
-        assert_eq!(tried(&set(local, true), "aa"), ["192.0.2.2:80"]);
-        let inner = PortConfig { host_ip: "127.0.0.1".into(), ..port.clone() };
-        assert_eq!(tried(&set(inner, true), "c"), ["127.0.0.1:80"]);
-        let elsewhere = PortConfig { host_ip: "192.0.2.77".into(), ..port };
-        assert!(tried(&set(elsewhere, true), "c").is_empty());
+        assert_eq!(checked_addrs(&assignments(local, true), "aa"), ["192.0.2.2:80"]);
+        let loopback = PortConfig { host_ip: "127.0.0.1".into(), ..port.clone() };
+        assert_eq!(checked_addrs(&assignments(loopback, true), "c"), ["127.0.0.1:80"]);
+        let foreign = PortConfig { host_ip: "192.0.2.77".into(), ..port };
+        assert!(checked_addrs(&assignments(foreign, true), "c").is_empty());
     }
 }

@@ -7,11 +7,11 @@ use swarm_engine::image;
 /// `None` if the credentials are for another registry than the image's.
 pub fn for_image(reference: &str, auth: Option<&RegistryAuth>) -> Option<image::RegistryAuth> {
     let registry = ImageRef::parse(reference).ok()?.domain;
-    auth.filter(|auth| auth.registry == registry).and_then(of)
+    auth.filter(|auth| auth.registry == registry).and_then(to_engine_auth)
 }
 
 /// `None` if `auth` is empty.
-pub fn of(auth: &RegistryAuth) -> Option<image::RegistryAuth> {
+pub fn to_engine_auth(auth: &RegistryAuth) -> Option<image::RegistryAuth> {
     image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
 }
 
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_for_its_own_registry_only() {
+    fn credentials_apply_only_to_their_registry() {
         let auth = RegistryAuth {
             registry: "r.example:5000".into(),
             username: "user".into(),

@@ -18,11 +18,11 @@ use crate::assignment::Assignments;
 use crate::images::{credentials, restriction};
 use crate::session_state::SessionState;
 
-mod pace;
+mod min_throughput;
 pub mod progress;
 mod transfer;
 
-use pace::Pace;
+use min_throughput::MinThroughput;
 use progress::Progress;
 use transfer::{Transfer, TransferError};
 
@@ -32,7 +32,7 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The image of a task.
-struct Wanted<'a> {
+struct ImageRequest<'a> {
     reference: &'a str,
     task_id: &'a str,
     restriction: Option<Restriction>,
@@ -64,8 +64,8 @@ pub enum FetchError {
 
 impl FetchError {
     /// Returns the error for an image that neither its registry nor another node supplied.
-    fn new(registry: ImageError, wanted: &Wanted<'_>) -> Self {
-        let restriction = wanted.restriction.as_ref();
+    fn new(registry: ImageError, target: &ImageRequest<'_>) -> Self {
+        let restriction = target.restriction.as_ref();
         match &registry {
             ImageError::ManagersOnly { reference, .. }
                 if restriction.is_none_or(|restriction| restriction.repository_allowed) =>
@@ -112,11 +112,11 @@ impl Fetcher {
         progress: &watch::Sender<String>,
     ) -> Result<String, FetchError> {
         let reference = task.container().map_or("", |container| &container.image);
-        let stack = stack::of(task.service_annotations.as_ref());
-        let restriction = restriction::of(task.image_access(), stack);
-        let wanted = Wanted { reference, task_id: &task.id, restriction };
-        let image = self.get_or_fetch(&wanted, auth, progress).await?;
-        if wanted.restriction.is_none() || reference.contains('@') {
+        let stack = stack::namespace(task.service_annotations.as_ref());
+        let restriction = restriction::from_access(task.image_access(), stack);
+        let target = ImageRequest { reference, task_id: &task.id, restriction };
+        let image = self.get_or_fetch(&target, auth, progress).await?;
+        if target.restriction.is_none() || reference.contains('@') {
             return Ok(reference.to_owned());
         }
         // A restricted fetch creates no tag, and a local tag of that name may be another image.
@@ -125,36 +125,38 @@ impl Fetcher {
 
     async fn get_or_fetch(
         &self,
-        wanted: &Wanted<'_>,
+        target: &ImageRequest<'_>,
         auth: Option<&RegistryAuth>,
         progress: &watch::Sender<String>,
     ) -> Result<Image, FetchError> {
-        if let Some(image) = self.local(wanted).await? {
+        if let Some(image) = self.find_local(target).await? {
             return Ok(image);
         }
-        let lock = self.lock_of(wanted.reference);
+        let lock = self.lock_for(target.reference);
         let _fetching = lock.lock().await;
-        if let Some(image) = self.local(wanted).await? {
+        if let Some(image) = self.find_local(target).await? {
             return Ok(image);
         }
-        self.images.check_room()?;
+        self.images.check_disk_space()?;
         let progress = Progress::new(progress);
-        let pinned = wanted.reference.contains('@');
-        if pinned && let Some(image) = self.ask_peers(wanted, Pace::BRISK, &progress).await {
+        let pinned = target.reference.contains('@');
+        if pinned
+            && let Some(image) = self.fetch_from_peers(target, MinThroughput::FAST, &progress).await
+        {
             return Ok(image);
         }
-        let auth = credentials::for_image(wanted.reference, auth);
-        let restriction = wanted.restriction.clone();
+        let auth = credentials::for_image(target.reference, auth);
+        let restriction = target.restriction.clone();
         let options = PullOptions { auth, restriction, ..PullOptions::default() };
-        let pulled = self.images.pull(wanted.reference, options, |step| progress.note(&step));
+        let pulled = self.images.pull(target.reference, options, |step| progress.update(&step));
         let registry = match pulled.await {
             Ok(image) => return Ok(image),
             // Another source would not free disk space.
-            Err(error @ ImageError::NoRoom(_)) => return Err(error.into()),
+            Err(error @ ImageError::InsufficientSpace(_)) => return Err(error.into()),
             Err(error) => error,
         };
-        let fetched = self.ask_peers(wanted, Pace::PATIENT, &progress).await;
-        fetched.ok_or_else(|| FetchError::new(registry, wanted))
+        let fetched = self.fetch_from_peers(target, MinThroughput::SLOW, &progress).await;
+        fetched.ok_or_else(|| FetchError::new(registry, target))
     }
 
     /// Returns the digest behind a name, if a node of the cluster has the image. Other nodes tell this only to managers.
@@ -185,15 +187,15 @@ impl Fetcher {
         set.peers.values().filter(|peer| peer.ready).filter_map(source).collect()
     }
 
-    async fn local(&self, wanted: &Wanted<'_>) -> Result<Option<Image>, ImageError> {
-        match self.images.get_allowed(wanted.reference, wanted.restriction.as_ref()).await {
+    async fn find_local(&self, target: &ImageRequest<'_>) -> Result<Option<Image>, ImageError> {
+        match self.images.get_allowed(target.reference, target.restriction.as_ref()).await {
             Ok(image) => Ok(Some(image)),
             Err(ImageError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn lock_of(&self, reference: &str) -> Arc<tokio::sync::Mutex<()>> {
+    fn lock_for(&self, reference: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(reference).and_then(Weak::upgrade) {
@@ -204,15 +206,15 @@ impl Fetcher {
         lock
     }
 
-    async fn ask_peers(
+    async fn fetch_from_peers(
         &self,
-        wanted: &Wanted<'_>,
-        pace: Pace,
+        target: &ImageRequest<'_>,
+        throughput: MinThroughput,
         progress: &Progress<'_>,
     ) -> Option<Image> {
-        let reference = wanted.reference;
+        let reference = target.reference;
         for (peer, timeout) in self.sources(reference) {
-            match self.ask_peer((&peer, timeout), wanted, pace, progress).await {
+            match self.fetch_from_peer((&peer, timeout), target, throughput, progress).await {
                 Ok(Some(image)) => {
                     tracing::info!(
                         image = %reference, from = %peer.hostname,
@@ -232,14 +234,14 @@ impl Fetcher {
         None
     }
 
-    async fn ask_peer(
+    async fn fetch_from_peer(
         &self,
         (peer, timeout): (&PeerAssignment, Duration),
-        wanted: &Wanted<'_>,
-        pace: Pace,
+        target: &ImageRequest<'_>,
+        throughput: MinThroughput,
         progress: &Progress<'_>,
     ) -> Result<Option<Image>, TransferError> {
         let client = PeerClient::new(self.credentials.peer_channel(&peer.listen_addr, &peer.id)?);
-        Transfer { images: &self.images, client, wanted, timeout, pace, progress }.run().await
+        Transfer { images: &self.images, client, target, timeout, throughput, progress }.run().await
     }
 }

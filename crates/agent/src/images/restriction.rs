@@ -4,7 +4,7 @@ use swarm_api::ImageAccess;
 use swarm_engine::image::Restriction;
 
 /// Returns the restriction for an image of `stack`; `None` if an admin selected the image.
-pub fn of(access: ImageAccess, stack: &str) -> Option<Restriction> {
+pub fn from_access(access: ImageAccess, stack: &str) -> Option<Restriction> {
     let repository_allowed = match access {
         ImageAccess::Any => return None,
         ImageAccess::Repository => true,

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use swarm_api::image::ImageRef;
 use swarm_api::image_access::ImageRule;
 use swarm_api::images_server::Images;
-use swarm_api::text;
+use swarm_api::sanitize;
 use swarm_api::{
-    CheckRegistryAuthRequest, CheckRegistryAuthResponse, ErrorReason, GetManifestRequest,
-    GetManifestResponse, JoinImagesRequest, JoinImagesResponse, ListedImage, Platform,
-    ResolveImageRequest, ResolveImageResponse,
+    CheckRegistryAuthRequest, CheckRegistryAuthResponse, CreateManifestListRequest,
+    CreateManifestListResponse, ErrorReason, GetManifestRequest, GetManifestResponse,
+    ManifestListEntry, Platform, ResolveImageRequest, ResolveImageResponse,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
-use swarm_engine::image::{self, ImageError, Listed, Restriction};
+use swarm_engine::image::{self, ImageError, IndexEntrySpec, Restriction};
 use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status};
 
@@ -55,12 +55,12 @@ impl Images for ImageService {
         let parsed = parse(&reference)?;
         let restriction = self.restriction(caller, &reference).await?;
         let (images, restriction) = (self.engine.images(), restriction.as_ref());
-        let found = match local_only {
+        let distribution = match local_only {
             true => Ok(images.local_distribution(&reference, restriction).await.map_err(status)?),
             false => images.distribution(&reference, auth, restriction).await,
         };
-        let found = match found {
-            Ok(found) => found,
+        let distribution = match distribution {
+            Ok(distribution) => distribution,
             Err(error) => {
                 let digest = self.resolve_in_cluster(&reference, restriction, error).await?;
                 let pinned = parsed.pinned(&digest).familiar();
@@ -72,10 +72,10 @@ impl Images for ImageService {
             os: platform.os,
         };
         Ok(Response::new(ResolveImageResponse {
-            pinned: parsed.pinned(&found.digest).familiar(),
-            platforms: found.platforms.into_iter().map(platform).collect(),
-            media_type: found.media_type,
-            size: found.size,
+            pinned: parsed.pinned(&distribution.digest).familiar(),
+            platforms: distribution.platforms.into_iter().map(platform).collect(),
+            media_type: distribution.media_type,
+            size: distribution.size,
         }))
     }
 
@@ -85,20 +85,20 @@ impl Images for ImageService {
     ) -> Result<Response<CheckRegistryAuthResponse>, Status> {
         let auth = request.into_inner().auth.unwrap_or_default();
         let missing = || Status::invalid_argument("a user name and a password are needed");
-        let credentials = credentials::of(&auth).ok_or_else(missing)?;
+        let credentials = credentials::to_engine_auth(&auth).ok_or_else(missing)?;
         self.engine.images().log_in(&auth.registry, &credentials).await.map_err(status)?;
         Ok(Response::new(CheckRegistryAuthResponse {}))
     }
 
-    async fn join_images(
+    async fn create_manifest_list(
         &self,
-        request: Request<JoinImagesRequest>,
-    ) -> Result<Response<JoinImagesResponse>, Status> {
+        request: Request<CreateManifestListRequest>,
+    ) -> Result<Response<CreateManifestListResponse>, Status> {
         swarm_api::audit::set_object(&request, |request| format!("image {}", request.name));
-        let JoinImagesRequest { name, images, amend } = request.into_inner();
-        let images = images.into_iter().map(listed).collect();
-        let joined = self.engine.images().join(&name, images, amend).await;
-        Ok(Response::new(JoinImagesResponse { digest: joined.map_err(status)? }))
+        let CreateManifestListRequest { name, images, amend } = request.into_inner();
+        let images = images.into_iter().map(to_manifest_entry).collect();
+        let digest = self.engine.images().create_index(&name, images, amend).await;
+        Ok(Response::new(CreateManifestListResponse { digest: digest.map_err(status)? }))
     }
 
     async fn get_manifest(
@@ -115,14 +115,14 @@ impl Images for ImageService {
     }
 }
 
-fn listed(image: ListedImage) -> Listed {
-    let ListedImage { image, os, architecture, variant } = image;
-    Listed { image, os, architecture, variant }
+fn to_manifest_entry(image: ManifestListEntry) -> IndexEntrySpec {
+    let ManifestListEntry { image, os, architecture, variant } = image;
+    IndexEntrySpec { image, os, architecture, variant }
 }
 
 fn parse(reference: &str) -> Result<ImageRef, Status> {
     ImageRef::parse(reference)
-        .map_err(|error| Status::invalid_argument(text::error_message(&error)))
+        .map_err(|error| Status::invalid_argument(sanitize::error_message(&error)))
 }
 
 impl ImageService {
@@ -144,12 +144,12 @@ impl ImageService {
         let access = rule.access(client, &parse(reference)?);
         // The request names no stack. Prefer one that already has the image.
         for stack in &client.stacks {
-            let restriction = restriction::of(access, stack);
+            let restriction = restriction::from_access(access, stack);
             if self.engine.images().get_allowed(reference, restriction.as_ref()).await.is_ok() {
                 return Ok(restriction);
             }
         }
-        Ok(restriction::of(access, client.stacks.first().map_or("", String::as_str)))
+        Ok(restriction::from_access(access, client.stacks.first().map_or("", String::as_str)))
     }
 
     /// Resolves a name on other nodes after this node and the registry have failed with `error`.
@@ -159,32 +159,36 @@ impl ImageService {
         restriction: Option<&Restriction>,
         error: ImageError,
     ) -> Result<String, Status> {
-        let is_here = restriction.is_some() && self.engine.images().get(reference).await.is_ok();
-        let elsewhere = match (self.fetcher)().filter(|_| !is_here) {
+        let is_local = restriction.is_some() && self.engine.images().get(reference).await.is_ok();
+        let peer_digest = match (self.fetcher)().filter(|_| !is_local) {
             Some(fetcher) => fetcher.find_digest(reference).await,
             None => None,
         };
-        match elsewhere {
-            Some(digest) if restriction.is_none_or(|it| it.repository_allowed) => Ok(digest),
-            None if !is_here => Err(status(error)),
+        match peer_digest {
+            Some(digest)
+                if restriction.is_none_or(|restriction| restriction.repository_allowed) =>
+            {
+                Ok(digest)
+            }
+            None if !is_local => Err(status(error)),
             _ => {
-                let mut text = format!(
+                let mut message = format!(
                     "operators are not allowed to use the cluster's copy of image {reference} \
                      unless an admin allows its repository with 'client create --image'; {error}"
                 );
-                text::shorten(&mut text, text::MESSAGE_MAX);
-                Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, text, ""))
+                sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
+                Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, message, ""))
             }
         }
     }
 }
 
 pub(crate) fn status(error: ImageError) -> Status {
-    let mut text = error.to_string();
+    let mut message = error.to_string();
     // The text travels in a header, whose length is limited.
-    text::shorten(&mut text, text::MESSAGE_MAX);
+    sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
     match error {
-        ImageError::NotFound(_) | ImageError::NotInRegistry { .. } => Status::not_found(text),
+        ImageError::NotFound(_) | ImageError::NotInRegistry { .. } => Status::not_found(message),
         ImageError::InvalidReference { .. }
         | ImageError::InvalidChange { .. }
         | ImageError::InvalidPlatform(_)
@@ -193,15 +197,15 @@ pub(crate) fn status(error: ImageError) -> Status {
         | ImageError::Invalid(_)
         | ImageError::Unsupported(_)
         | ImageError::UnsafeEntry { .. }
-        | ImageError::OverLimit { .. }
-        | ImageError::WrongPlatform { .. } => Status::invalid_argument(text),
+        | ImageError::LimitExceeded { .. }
+        | ImageError::NoMatchingPlatform { .. } => Status::invalid_argument(message),
         ImageError::Conflict { .. } | ImageError::Untrusted { .. } => {
-            Status::failed_precondition(text)
+            Status::failed_precondition(message)
         }
         ImageError::Unauthorized { .. }
         | ImageError::ManagersOnly { .. }
-        | ImageError::Login { .. } => Status::permission_denied(text),
-        ImageError::NoRoom(_) => Status::resource_exhausted(text),
-        _ => Status::internal(text),
+        | ImageError::Login { .. } => Status::permission_denied(message),
+        ImageError::InsufficientSpace(_) => Status::resource_exhausted(message),
+        _ => Status::internal(message),
     }
 }

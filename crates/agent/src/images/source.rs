@@ -24,7 +24,7 @@ use super::service::status;
 use crate::session_state::SessionState;
 
 /// Bytes per message: large enough that framing is negligible, and far below gRPC's limit of 4 MiB.
-const CHUNK: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 /// Timeout for the leader's authorization, including retries. Covers an election and the new session after it.
 const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -58,7 +58,7 @@ impl ImageSource {
         let Some(grant) = self.authorize(caller, task_id, &reference).await? else {
             return Ok(None);
         };
-        let restriction = restriction::of(grant.access(), &grant.stack);
+        let restriction = restriction::from_access(grant.access(), &grant.stack);
         let local = self.local_digest(&reference, restriction.as_ref()).await?;
         let is_final = local.is_some() && reference.contains('@');
         if is_final || !self.images.can_relay(&reference, restriction.as_ref()) {
@@ -80,11 +80,13 @@ impl ImageSource {
         let FetchBlobRequest { digest, reference, task_id } = request;
         let grant = self.authorize(caller, task_id, &reference).await?;
         let grant = grant.ok_or_else(|| denied(caller))?;
-        let restriction = restriction::of(grant.access(), &grant.stack);
+        let restriction = restriction::from_access(grant.access(), &grant.stack);
         let is_local = self.images.image_has_blob(&reference, restriction.as_ref(), &digest).await;
         if is_local.map_err(status)? {
             let (file, _) = self.images.open_blob(&digest).await.map_err(status)?;
-            return Ok(ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK).boxed());
+            return Ok(
+                ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK_SIZE).boxed()
+            );
         }
         if !self.images.can_relay(&reference, restriction.as_ref()) {
             return Err(denied(caller));

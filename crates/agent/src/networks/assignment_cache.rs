@@ -19,29 +19,29 @@ use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage};
 use crate::assignment::{Assignments, ById};
 
 /// The file is written anew when the changes in it are longer than its first message, but not before they have so many bytes.
-const ADDED_MIN: usize = 256 << 10;
+const MIN_COMPACTION_SIZE: usize = 256 << 10;
 
 /// The file of the cache. Reads and writes block.
 #[derive(Debug)]
 pub struct AssignmentCache {
     path: PathBuf,
-    written: Option<Written>,
+    file: Option<CacheFile>,
 }
 
 /// The file as it was written last.
 #[derive(Debug)]
-struct Written {
+struct CacheFile {
     set: Assignments,
     file: File,
     /// Length of the first message, in bytes.
-    first: usize,
+    base_len: usize,
     /// Length of the changes after it, in bytes.
-    added: usize,
+    appended_len: usize,
 }
 
 impl AssignmentCache {
-    pub fn at(path: &Path) -> Self {
-        Self { path: path.to_owned(), written: None }
+    pub fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), file: None }
     }
 
     /// Reads networks, endpoints and peers; `None` if there is no file or nothing in it is readable.
@@ -72,12 +72,14 @@ impl AssignmentCache {
 
     /// Writes what differs from the last call.
     pub fn write(&mut self, set: &Assignments) {
-        let done = match self.written.take() {
-            Some(written) if written.added < written.first.max(ADDED_MIN) => written.add(set),
-            _ => self.begin(set),
+        let result = match self.file.take() {
+            Some(file) if file.appended_len < file.base_len.max(MIN_COMPACTION_SIZE) => {
+                file.append(set)
+            }
+            _ => self.rewrite(set),
         };
-        match done {
-            Ok(written) => self.written = Some(written),
+        match result {
+            Ok(file) => self.file = Some(file),
             // The next call writes a whole new file.
             Err(error) => {
                 let path = self.path.display();
@@ -86,21 +88,21 @@ impl AssignmentCache {
         }
     }
 
-    fn begin(&self, set: &Assignments) -> io::Result<Written> {
+    fn rewrite(&self, set: &Assignments) -> io::Result<CacheFile> {
         let changes = changes(&Assignments::default(), set);
         let bytes = encode(Type::Complete, changes);
-        let file = swarm_room::save(&self.path, 0o600, &bytes)?;
-        Ok(Written { set: set.clone(), file, first: bytes.len(), added: 0 })
+        let file = swarm_disk::write_atomic(&self.path, 0o600, &bytes)?;
+        Ok(CacheFile { set: set.clone(), file, base_len: bytes.len(), appended_len: 0 })
     }
 }
 
-impl Written {
-    fn add(mut self, set: &Assignments) -> io::Result<Self> {
+impl CacheFile {
+    fn append(mut self, set: &Assignments) -> io::Result<Self> {
         let changes = changes(&self.set, set);
         if !changes.is_empty() {
             let bytes = encode(Type::Incremental, changes);
             self.file.write_all(&bytes)?;
-            self.added += bytes.len();
+            self.appended_len += bytes.len();
         }
         self.set = set.clone();
         Ok(self)
@@ -122,46 +124,47 @@ fn take_message(rest: &mut &[u8]) -> Option<AssignmentsMessage> {
     let mut body = *rest;
     let length = prost::decode_length_delimiter(&mut body).ok()?;
     let end = length.checked_add(rest.len() - body.len())?;
-    let (written, after) = rest.split_at_checked(end)?;
+    let (frame, after) = rest.split_at_checked(end)?;
     let (checksum, after) = after.split_first_chunk()?;
-    if crc32fast::hash(written) != u32::from_le_bytes(*checksum) {
+    if crc32fast::hash(frame) != u32::from_le_bytes(*checksum) {
         return None;
     }
     *rest = after;
-    AssignmentsMessage::decode_length_delimited(written).ok()
+    AssignmentsMessage::decode_length_delimited(frame).ok()
 }
 
 /// The changes from `old` to `new`.
 fn changes(old: &Assignments, new: &Assignments) -> Vec<AssignmentChange> {
-    let networks = differing(&old.networks, &new.networks, Item::Network);
-    let endpoints = differing(&old.endpoints, &new.endpoints, Item::Endpoint);
-    let peers = differing(&old.peers, &new.peers, Item::Peer);
+    let networks = diff(&old.networks, &new.networks, Item::Network);
+    let endpoints = diff(&old.endpoints, &new.endpoints, Item::Endpoint);
+    let peers = diff(&old.peers, &new.peers, Item::Peer);
     networks.chain(endpoints).chain(peers).collect()
 }
 
-fn differing<'a, T: Clone + PartialEq>(
+fn diff<'a, T: Clone + PartialEq>(
     old: &'a ById<T>,
     new: &'a ById<T>,
     item: fn(T) -> Item,
 ) -> impl Iterator<Item = AssignmentChange> + 'a {
     // Most are the same allocation. After a new session none is, though most are equal.
     let same = |a: &Arc<T>, b: &Arc<T>| Arc::ptr_eq(a, b) || a == b;
-    let gone = old.iter().filter(|(id, _)| !new.contains_key(*id));
-    let come =
-        new.iter().filter(move |(id, it)| !old.get(*id).is_some_and(|known| same(known, it)));
-    let change = move |action: Action, it: &Arc<T>| AssignmentChange {
+    let removed = old.iter().filter(|(id, _)| !new.contains_key(*id));
+    let updated = new
+        .iter()
+        .filter(move |(id, value)| !old.get(*id).is_some_and(|existing| same(existing, value)));
+    let change = move |action: Action, value: &Arc<T>| AssignmentChange {
         action: action.into(),
-        assignment: Some(Assignment { item: Some(item(T::clone(it))) }),
+        assignment: Some(Assignment { item: Some(item(T::clone(value))) }),
     };
-    let gone = gone.map(move |(_, it)| change(Action::Remove, it));
-    gone.chain(come.map(move |(_, it)| change(Action::Update, it)))
+    let removed = removed.map(move |(_, value)| change(Action::Remove, value));
+    removed.chain(updated.map(move |(_, value)| change(Action::Update, value)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use swarm_api::{NetworkAssignment, PeerAssignment, Task};
-    use swarm_room::PowerCuts;
+    use swarm_disk::PowerCutRecorder;
 
     fn network(name: &str) -> Arc<NetworkAssignment> {
         let (id, name) = ("n1".to_owned(), name.to_owned());
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_are_found_again_and_nothing_secret_is_kept() {
+    fn restores_networks_without_storing_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("networks");
         let set = Assignments {
@@ -179,15 +182,15 @@ mod tests {
             secrets: [("s1".into(), Arc::new(b"open-sesame".to_vec().into()))].into(),
             ..Assignments::default()
         };
-        assert!(AssignmentCache::at(&path).read().is_none());
-        AssignmentCache::at(&path).write(&set);
-        let found = AssignmentCache::at(&path).read().unwrap();
-        assert_eq!(found.networks, set.networks);
-        assert!(found.tasks.is_empty() && found.secrets.is_empty());
+        assert!(AssignmentCache::new(&path).read().is_none());
+        AssignmentCache::new(&path).write(&set);
+        let cached = AssignmentCache::new(&path).read().unwrap();
+        assert_eq!(cached.networks, set.networks);
+        assert!(cached.tasks.is_empty() && cached.secrets.is_empty());
         let bytes = fs::read(&path).unwrap();
         assert!(!bytes.windows(4).any(|part| part == b"open"));
         fs::write(&path, b"\xff\xff").unwrap();
-        assert!(AssignmentCache::at(&path).read().is_none());
+        assert!(AssignmentCache::new(&path).read().is_none());
     }
 
     fn with_network(name: &str) -> Assignments {
@@ -196,45 +199,45 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_cut_short_leaves_those_before_it() {
+    fn truncated_change_preserves_earlier_changes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("networks");
         let (shop, depot) = (with_network("shop"), with_network("depot"));
-        let found = || AssignmentCache::at(&path).read().unwrap().networks;
-        let mut cache = AssignmentCache::at(&path);
+        let cached = || AssignmentCache::new(&path).read().unwrap().networks;
+        let mut cache = AssignmentCache::new(&path);
         cache.write(&shop);
         let first = fs::read(&path).unwrap().len();
         cache.write(&depot);
-        assert_eq!(found(), depot.networks);
+        assert_eq!(cached(), depot.networks);
         let bytes = fs::read(&path).unwrap();
         for length in first..bytes.len() {
             fs::write(&path, &bytes[..length]).unwrap();
-            assert_eq!(found(), shop.networks);
+            assert_eq!(cached(), shop.networks);
             // Some file systems give a file its new length before its content.
             let zeros = vec![0; bytes.len() - length + 9];
             fs::write(&path, [&bytes[..length], &zeros].concat()).unwrap();
-            assert_eq!(found(), shop.networks, "zeros after {length}");
+            assert_eq!(cached(), shop.networks, "zeros after {length}");
         }
     }
 
     #[test]
-    fn a_power_cut_at_any_write_leaves_the_last_assignments_or_those_before() {
+    fn power_loss_leaves_old_or_new_assignments() {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let path = dir.path().join("networks");
         let (shop, depot) = (with_network("shop"), with_network("depot"));
-        AssignmentCache::at(&path).write(&shop);
-        let cuts = PowerCuts::record(dir.path(), copies.path());
+        AssignmentCache::new(&path).write(&shop);
+        let cuts = PowerCutRecorder::record(dir.path(), copies.path());
         // A restarted daemon writes the whole file anew.
-        AssignmentCache::at(&path).write(&depot);
-        let read = |copy: PathBuf| AssignmentCache::at(&copy.join("networks")).read().unwrap();
-        let found: Vec<_> = cuts.end().unwrap().into_iter().map(read).collect();
-        let is_new: Vec<bool> = found.iter().map(|set| set.networks == depot.networks).collect();
+        AssignmentCache::new(&path).write(&depot);
+        let read = |copy: PathBuf| AssignmentCache::new(&copy.join("networks")).read().unwrap();
+        let cached: Vec<_> = cuts.finish().unwrap().into_iter().map(read).collect();
+        let is_new: Vec<bool> = cached.iter().map(|set| set.networks == depot.networks).collect();
         assert_eq!(is_new, [false, false, false, true]);
-        assert!(found[..3].iter().all(|set| set.networks == shop.networks));
+        assert!(cached[..3].iter().all(|set| set.networks == shop.networks));
     }
 
     #[test]
-    fn only_what_has_changed_is_added_until_that_is_more_than_all() {
+    fn appends_changes_until_compaction_threshold() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("networks");
         let length = || fs::metadata(&path).unwrap().len() as usize;
@@ -247,7 +250,7 @@ mod tests {
             peers: [peer("a"), peer("b")].into(),
             ..Assignments::default()
         };
-        let mut cache = AssignmentCache::at(&path);
+        let mut cache = AssignmentCache::new(&path);
         cache.write(&set);
         let first = length();
         cache.write(&set);
@@ -255,12 +258,13 @@ mod tests {
         cache.write(&set);
         assert_eq!(length(), first, "nothing has changed");
         set.peers.remove("a");
-        for turn in 0..10 {
-            set.networks.insert("n1".into(), network(&format!("{turn}").repeat(ADDED_MIN / 8)));
+        for round in 0..10 {
+            set.networks
+                .insert("n1".into(), network(&format!("{round}").repeat(MIN_COMPACTION_SIZE / 8)));
             cache.write(&set);
-            let found = AssignmentCache::at(&path).read().unwrap();
-            assert!(found.networks == set.networks && found.peers == set.peers);
+            let cached = AssignmentCache::new(&path).read().unwrap();
+            assert!(cached.networks == set.networks && cached.peers == set.peers);
         }
-        assert!(length() < ADDED_MIN, "it was written anew");
+        assert!(length() < MIN_COMPACTION_SIZE, "it was written anew");
     }
 }

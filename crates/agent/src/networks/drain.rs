@@ -17,7 +17,7 @@ use crate::session_state::{Connection, SessionState, next_connection};
 /// lost are declared down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time in which connections arrive that were led to the task just before it was taken out.
-const IN_FLIGHT: Duration = Duration::from_millis(20);
+const IN_FLIGHT_GRACE: Duration = Duration::from_millis(20);
 
 /// The assignments that this node's networks are equal to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Drain {
     /// Returns when no node leads new connections to the task, or after [`DRAIN_TIMEOUT`].
     pub async fn wait(&self, task: &Task) {
         if timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await.is_ok() {
-            sleep(IN_FLIGHT).await;
+            sleep(IN_FLIGHT_GRACE).await;
         } else {
             let waited = DRAIN_TIMEOUT;
             tracing::warn!(

@@ -25,21 +25,21 @@ use tokio_util::sync::CancellationToken;
 use self::firewall::Traffic;
 use super::{Networks, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
-use crate::networks::local_network::LOCAL_NETWORK;
+use crate::networks::default_bridge::LOCAL_NETWORK;
 use crate::networks::plan;
 
 /// The pause between two checks is so many times as long as the check took, because a host may have very many routes and sockets.
-const PAUSE_FACTOR: u32 = 100;
+const INTERVAL_FACTOR: u32 = 100;
 /// Longest pause between two checks. A check may take long only because it waited for changes of networks.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// From this port on, the kernel gives them to programs that ask for any: nobody knows those by their numbers.
-const PORTS_OF_ANYBODY: u16 = 32_768;
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 /// Most ports of programs that the managers are told of.
-const PORTS_MAX: usize = 256;
+const MAX_PORTS: usize = 256;
 
 /// Digits of a container's id that people are shown.
-const SHORT_ID: usize = 12;
+const SHORT_ID_LEN: usize = 12;
 
 /// What the managers are told of the host's network. It may change while the node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,15 +60,15 @@ pub(crate) enum Conflict {
     /// Containers of a network cannot reach what a route of the host leads to.
     Route { network: String, subnet: Ipv4Net, route: Ipv4Net },
     /// Nobody can reach a program on the host, because a service publishes its port.
-    Program { service: String, port: u32, listens: SocketAddr },
+    Process { service: String, port: u32, listen_addr: SocketAddr },
     /// Nobody reaches a service at its published port, because that leads to a container that a user has started.
     Container { service: String, port: u32, protocol: Protocol, container: String },
     /// Containers cannot reach the outside, nor the outside published ports: the host's firewall drops both.
     Firewall { chain: String },
     /// Other nodes cannot reach this one at its data-path address, because the host has another address now.
-    LostAddress { address: Ipv4Addr },
+    MissingAddress { address: Ipv4Addr },
     /// Containers in networks without encryption cannot reach those on another node, whose address is translated on the way.
-    TranslatedPeer { hostname: String, address: String, heard_from: IpAddr, networks: String },
+    NatPeer { hostname: String, address: String, source_addr: IpAddr, networks: String },
 }
 
 impl Conflict {
@@ -76,7 +76,7 @@ impl Conflict {
     pub fn subject(&self) -> String {
         match self {
             Self::Route { network, .. } => format!("network {network}"),
-            Self::Program { service, port, .. } => {
+            Self::Process { service, port, .. } => {
                 format!("published port {port}/tcp of service {service}")
             }
             Self::Container { service, port, protocol, .. } => {
@@ -84,8 +84,8 @@ impl Conflict {
                 format!("published port {port}/{protocol} of service {service}")
             }
             Self::Firewall { .. } => "firewall of this host".to_owned(),
-            Self::LostAddress { address } => format!("data-path address {address}"),
-            Self::TranslatedPeer { hostname, networks, .. } => {
+            Self::MissingAddress { address } => format!("data-path address {address}"),
+            Self::NatPeer { hostname, networks, .. } => {
                 format!("way from {hostname} (network {networks})")
             }
         }
@@ -97,16 +97,16 @@ impl Conflict {
             Self::Route { .. } => {
                 "make the network anew, with --subnet where no node reaches anything else"
             }
-            Self::Program { .. } => "end that program, or publish another port",
+            Self::Process { .. } => "end that program, or publish another port",
             Self::Container { .. } => "remove that container, or publish another port",
             Self::Firewall { chain } => {
-                let way = firewall::open(chain, Traffic::Containers);
-                return format!("let networks through: {way}");
+                let command = firewall::allow_command(chain, Traffic::Containers);
+                return format!("let networks through: {command}");
             }
-            Self::LostAddress { .. } => {
+            Self::MissingAddress { .. } => {
                 "start swarmd anew: it finds the address that the host has now"
             }
-            Self::TranslatedPeer { .. } => {
+            Self::NatPeer { .. } => {
                 "make the network anew without --opt encrypted=false: encrypted ones work there"
             }
         };
@@ -122,9 +122,9 @@ impl fmt::Display for Conflict {
                 "its subnet {subnet} overlaps with {route}, which this host reaches by a route of \
                  its own: containers of the network cannot reach what is there"
             ),
-            Self::Program { listens, .. } => write!(
+            Self::Process { listen_addr, .. } => write!(
                 f,
-                "a program of this host listens on {listens}: its clients are led to the service"
+                "a program of this host listens on {listen_addr}: its clients are led to the service"
             ),
             Self::Container { container, .. } => {
                 write!(f, "it leads to container {container} of this host, which had it first")
@@ -134,12 +134,12 @@ impl fmt::Display for Conflict {
                 "chain {chain} lets nothing pass that it does not know: containers reach nothing \
                  outside, and nobody outside reaches published ports here"
             ),
-            Self::LostAddress { .. } => f.write_str(
+            Self::MissingAddress { .. } => f.write_str(
                 "this host does not have it any more: what other nodes send to it is lost",
             ),
-            Self::TranslatedPeer { address, heard_from, .. } => write!(
+            Self::NatPeer { address, source_addr, .. } => write!(
                 f,
-                "its packets come from {heard_from} instead of {address}, by an address \
+                "its packets come from {source_addr} instead of {address}, by an address \
                  translation: networks without encryption take them from nodes' own addresses only"
             ),
         }
@@ -154,28 +154,30 @@ impl Networks {
 
     /// Reads the host's network again. What cannot be read stays as it was.
     pub async fn refresh_host_network(&self) -> HostNetwork {
-        let mut now = self.shared.host_network.borrow().clone();
+        let mut state = self.shared.host_network.borrow().clone();
         match self.shared.net.host_routes().await {
-            Ok(routes) => now.routes = routes,
+            Ok(routes) => state.routes = routes,
             Err(error) => tracing::warn!(%error, "could not list the host's routes"),
         }
         match self.shared.net.underlay_mtu().await {
-            Ok(mtu) => now.mtu = mtu,
+            Ok(mtu) => state.mtu = mtu,
             Err(error) => tracing::warn!(%error, "could not look up the MTU of the data path"),
         }
         match tokio::task::spawn_blocking(sock_diag::listening).await {
-            Ok(Ok(listening)) => now.ports = known_ports(listening.iter().map(|s| s.local)),
+            Ok(Ok(listening)) => {
+                state.ports = non_ephemeral_ports(listening.iter().map(|s| s.local))
+            }
             failed => tracing::debug!(?failed, "could not list the host's listening sockets"),
         }
         if let Some(ports) = self.udp_ports().await {
-            now.udp_ports = ports;
+            state.udp_ports = ports;
         }
-        self.shared.host_network.send_if_modified(|known| {
-            let differs = *known != now;
-            known.clone_from(&now);
+        self.shared.host_network.send_if_modified(|current| {
+            let differs = *current != state;
+            current.clone_from(&state);
             differs
         });
-        now
+        state
     }
 
     /// The UDP ports of the host's programs. Sockets that only reserve a port for a container are left out: a service could have
@@ -193,7 +195,7 @@ impl Networks {
         // Containers come and go while the sockets are listed.
         let reserved = &before | &reserved().await;
         bound.retain(|address| !reserved.contains(address));
-        Some(known_ports(bound))
+        Some(non_ephemeral_ports(bound))
     }
 
     /// Finds the present conflicts.
@@ -201,7 +203,7 @@ impl Networks {
         let HostNetwork { routes, .. } = self.refresh_host_network().await;
         let mut conflicts = route_conflicts(set, &routes);
         match self.shared.net.lost_data_path_address().await {
-            Ok(lost) => conflicts.extend(lost.map(|address| Conflict::LostAddress { address })),
+            Ok(lost) => conflicts.extend(lost.map(|address| Conflict::MissingAddress { address })),
             Err(error) => tracing::debug!(%error, "could not look for the data-path address"),
         }
         match self.shared.net.chains_blocking_containers().await {
@@ -210,11 +212,11 @@ impl Networks {
             }
             Err(error) => tracing::debug!(%error, "could not read the host's firewall"),
         }
-        conflicts.extend(self.translated(set).await);
-        conflicts.extend(container_conflicts(set, &self.shared.net.user_ports().await));
+        conflicts.extend(self.nat_conflicts(set).await);
+        conflicts.extend(container_conflicts(set, &self.shared.net.standalone_ports().await));
         let local = self.shared.local.clone();
-        let look = move || (local.is_used(), sock_diag::listening());
-        let Ok((is_local_used, listening)) = tokio::task::spawn_blocking(look).await else {
+        let inspect = move || (local.is_used(), sock_diag::listening());
+        let Ok((is_local_used, listening)) = tokio::task::spawn_blocking(inspect).await else {
             return conflicts;
         };
         if is_local_used {
@@ -222,9 +224,9 @@ impl Networks {
         }
         match listening {
             Ok(listening) => {
-                let listens: Vec<SocketAddr> =
+                let listen_addrs: Vec<SocketAddr> =
                     listening.iter().map(|socket| socket.local).collect();
-                conflicts.extend(program_conflicts(set, &listens));
+                conflicts.extend(process_conflicts(set, &listen_addrs));
             }
             Err(error) => tracing::debug!(%error, "could not list the host's listening sockets"),
         }
@@ -232,12 +234,12 @@ impl Networks {
     }
 
     /// Finds nodes whose packets arrive from another address than their own.
-    async fn translated(&self, set: &Assignments) -> BTreeSet<Conflict> {
+    async fn nat_conflicts(&self, set: &Assignments) -> BTreeSet<Conflict> {
         if unencrypted_networks(set).is_empty() {
             return BTreeSet::new();
         }
         match self.shared.net.tunnel_status().await {
-            Ok(status) => translated(set, &status.unwrap_or_default()),
+            Ok(status) => nat_conflicts(set, &status.unwrap_or_default()),
             Err(error) => {
                 tracing::debug!(%error, "could not ask from where other nodes are heard");
                 BTreeSet::new()
@@ -248,50 +250,48 @@ impl Networks {
     pub(super) async fn watch_host(
         &self,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
-        over: &CancellationToken,
+        done: &CancellationToken,
     ) {
         let mut logged = BTreeSet::new();
-        while !over.is_cancelled() {
-            let begun = Instant::now();
+        while !done.is_cancelled() {
+            let start = Instant::now();
             let set = assignments.borrow().clone().unwrap_or_default();
             let conflicts = self.conflicts(&set).await;
-            for new in conflicts.difference(&logged) {
-                tracing::warn!("{}: {new}", new.subject());
+            for conflict in conflicts.difference(&logged) {
+                tracing::warn!("{}: {conflict}", conflict.subject());
             }
             logged = conflicts;
-            let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(REPAIR_INTERVAL, PAUSE_MAX);
-            over.run_until_cancelled(sleep(pause)).await;
+            let interval = (start.elapsed() * INTERVAL_FACTOR).clamp(REPAIR_INTERVAL, MAX_INTERVAL);
+            done.run_until_cancelled(sleep(interval)).await;
         }
     }
 }
 
 /// The ports by whose numbers sockets with these addresses are known, in order.
-fn known_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u32> {
+fn non_ephemeral_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u32> {
     let ports: BTreeSet<u16> = addresses.into_iter().map(|address| address.port()).collect();
-    ports.range(..PORTS_OF_ANYBODY).take(PORTS_MAX).copied().map(u32::from).collect()
+    ports.range(..FIRST_EPHEMERAL_PORT).take(MAX_PORTS).copied().map(u32::from).collect()
 }
 
 /// Names of the overlay networks without encryption.
 fn unencrypted_networks(set: &Assignments) -> Vec<&str> {
-    let is_open = |network: &&Arc<NetworkAssignment>| {
+    let is_unencrypted = |network: &&Arc<NetworkAssignment>| {
         network.vni != 0 && !network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted)
     };
-    set.networks.values().filter(is_open).map(|network| network.name.as_str()).collect()
+    set.networks.values().filter(is_unencrypted).map(|network| network.name.as_str()).collect()
 }
 
-fn translated(set: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
+fn nat_conflicts(set: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
     let mut networks = unencrypted_networks(set);
     networks.sort_unstable();
     let peers = set.peers.values().filter(|peer| peer.ready);
     let conflicts = peers.filter_map(|peer| {
-        let heard_from = status.peers.get(&peer.id)?.endpoint.parse::<SocketAddr>().ok()?.ip();
-        (heard_from != peer.data_path_addr.parse::<IpAddr>().ok()?).then(|| {
-            Conflict::TranslatedPeer {
-                hostname: peer.hostname.clone(),
-                address: peer.data_path_addr.clone(),
-                heard_from,
-                networks: networks.join(", "),
-            }
+        let source_addr = status.peers.get(&peer.id)?.endpoint.parse::<SocketAddr>().ok()?.ip();
+        (source_addr != peer.data_path_addr.parse::<IpAddr>().ok()?).then(|| Conflict::NatPeer {
+            hostname: peer.hostname.clone(),
+            address: peer.data_path_addr.clone(),
+            source_addr,
+            networks: networks.join(", "),
         })
     });
     conflicts.collect()
@@ -299,54 +299,58 @@ fn translated(set: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
 
 fn route_conflicts(set: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> {
     let subnets = |network: &NetworkAssignment| -> Vec<Ipv4Net> {
-        let all = std::iter::once(&network.subnet).chain(&network.more_subnets);
+        let all = std::iter::once(&network.subnet).chain(&network.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     };
     // A macvlan network is meant to have the subnet of the hosts.
-    let ours = set.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
-    let pairs = ours.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
+    let managed = set.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
+    let pairs =
+        managed.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
     pairs.flat_map(|(name, subnet)| overlapping(name, subnet, routes)).collect()
 }
 
 fn overlapping(network: &str, subnet: Ipv4Net, routes: &[Ipv4Net]) -> Vec<Conflict> {
-    let met = routes.iter().filter(|route| !is_catch_all(route) && overlap(route, &subnet));
-    met.map(|route| Conflict::Route { network: network.to_owned(), subnet, route: *route })
+    let overlaps = routes.iter().filter(|route| !is_catch_all(route) && overlap(route, &subnet));
+    overlaps
+        .map(|route| Conflict::Route { network: network.to_owned(), subnet, route: *route })
         .collect()
 }
 
-fn program_conflicts(set: &Assignments, listens: &[SocketAddr]) -> BTreeSet<Conflict> {
-    let taken = |port: &PortConfig, at: &SocketAddr| {
-        let (only, address) = (port.host_ip.parse::<IpAddr>().ok(), at.ip().to_canonical());
-        let meets = only.is_none_or(|only| address.is_unspecified() || address == only);
-        port.protocol() == Protocol::Tcp && port.published == u32::from(at.port()) && meets
+fn process_conflicts(set: &Assignments, listen_addrs: &[SocketAddr]) -> BTreeSet<Conflict> {
+    let collides = |port: &PortConfig, addr: &SocketAddr| {
+        let (host_ip, address) = (port.host_ip.parse::<IpAddr>().ok(), addr.ip().to_canonical());
+        let ip_matches =
+            host_ip.is_none_or(|host_ip| address.is_unspecified() || address == host_ip);
+        port.protocol() == Protocol::Tcp && port.published == u32::from(addr.port()) && ip_matches
     };
     let mut conflicts = BTreeSet::new();
     for endpoint in set.endpoints.values() {
         for port in &endpoint.ports {
-            let program = listens.iter().find(|at| taken(port, at));
-            conflicts.extend(program.map(|at| Conflict::Program {
+            let listener = listen_addrs.iter().find(|addr| collides(port, addr));
+            conflicts.extend(listener.map(|addr| Conflict::Process {
                 service: endpoint.service_name.clone(),
                 port: port.published,
-                listens: *at,
+                listen_addr: *addr,
             }));
         }
     }
     conflicts
 }
 
-fn container_conflicts(set: &Assignments, taken: &[(String, HostPort)]) -> BTreeSet<Conflict> {
+fn container_conflicts(set: &Assignments, used_ports: &[(String, HostPort)]) -> BTreeSet<Conflict> {
     let mut conflicts = BTreeSet::new();
     for endpoint in set.endpoints.values() {
         for port in &endpoint.ports {
             let protocol = protocol_name(port.protocol());
-            let has = |(_, own): &&(String, HostPort)| {
-                u32::from(own.published) == port.published && own.protocol.name() == protocol
+            let matches = |(_, host_port): &&(String, HostPort)| {
+                u32::from(host_port.published) == port.published
+                    && host_port.protocol.name() == protocol
             };
-            conflicts.extend(taken.iter().find(has).map(|(id, _)| Conflict::Container {
+            conflicts.extend(used_ports.iter().find(matches).map(|(id, _)| Conflict::Container {
                 service: endpoint.service_name.clone(),
                 port: port.published,
                 protocol: port.protocol(),
-                container: id.get(..SHORT_ID).unwrap_or(id).to_owned(),
+                container: id.get(..SHORT_ID_LEN).unwrap_or(id).to_owned(),
             }));
         }
     }
@@ -359,17 +363,20 @@ mod tests {
     use crate::networks::plan::tests::fixture;
 
     #[test]
-    fn programs_are_known_by_ports_that_the_kernel_gives_to_nobody() {
+    fn ephemeral_ports_are_not_reported() {
         let listening = ["0.0.0.0:5432", "[::]:5432", "127.0.0.1:8500", "0.0.0.0:40000"];
-        assert_eq!(known_ports(listening.map(|local| local.parse().unwrap())), [5432, 8500]);
+        assert_eq!(
+            non_ephemeral_ports(listening.map(|local| local.parse().unwrap())),
+            [5432, 8500]
+        );
     }
 
     #[test]
-    fn a_route_beneath_a_network_is_found_and_one_to_everywhere_is_not() {
+    fn detects_overlapping_routes_except_catch_all() {
         let (mut set, mut network) = fixture();
-        network.more_subnets = vec!["10.0.7.0/24".into()];
+        network.extra_subnets = vec!["10.0.7.0/24".into()];
         set.networks.insert(network.id.clone(), network.into());
-        let found = |route: &str| {
+        let conflicts_for = |route: &str| {
             let all = route_conflicts(&set, &[route.parse().unwrap()]);
             let subnet = |conflict| match conflict {
                 Conflict::Route { network, subnet, .. } => format!("{network} {subnet}"),
@@ -377,16 +384,16 @@ mod tests {
             };
             all.into_iter().map(subnet).collect::<Vec<_>>()
         };
-        assert_eq!(found("10.0.7.9/32"), ["shop 10.0.7.0/24"]);
-        assert_eq!(found("10.0.0.0/16"), ["shop 10.0.1.0/24", "shop 10.0.7.0/24"]);
-        assert!(found("10.0.0.0/8").is_empty() && found("10.0.2.0/24").is_empty());
+        assert_eq!(conflicts_for("10.0.7.9/32"), ["shop 10.0.7.0/24"]);
+        assert_eq!(conflicts_for("10.0.0.0/16"), ["shop 10.0.1.0/24", "shop 10.0.7.0/24"]);
+        assert!(conflicts_for("10.0.0.0/8").is_empty() && conflicts_for("10.0.2.0/24").is_empty());
     }
 
     #[test]
-    fn a_node_whose_address_is_translated_is_named_where_a_network_is_not_encrypted() {
+    fn detects_nat_peer_on_unencrypted_network() {
         let (mut set, mut network) = fixture();
         Arc::make_mut(set.peers.get_mut("n2").unwrap()).hostname = "w1".into();
-        let heard_from = |endpoint: &str| {
+        let status_with = |endpoint: &str| {
             let mut status = TunnelStatus::default();
             status.peers.entry("n2".into()).or_default().endpoint = endpoint.into();
             status
@@ -396,29 +403,29 @@ mod tests {
         spec.driver_opts.insert("encrypted".into(), "false".into());
         network.spec = Some(spec);
         set.networks.insert(network.id.clone(), network.into());
-        assert!(translated(&set, &heard_from("192.168.7.2:4790")).is_empty());
-        let found = translated(&set, &heard_from("198.51.100.7:50000"));
-        let found: Vec<String> = found.iter().map(Conflict::subject).collect();
-        assert_eq!(found, ["way from w1 (network shop)"]);
+        assert!(nat_conflicts(&set, &status_with("192.168.7.2:4790")).is_empty());
+        let conflicts = nat_conflicts(&set, &status_with("198.51.100.7:50000"));
+        let conflicts: Vec<String> = conflicts.iter().map(Conflict::subject).collect();
+        assert_eq!(conflicts, ["way from w1 (network shop)"]);
     }
 
     #[test]
-    fn a_container_that_has_the_port_of_a_service_is_found() {
+    fn detects_container_using_published_port() {
         let (mut set, _) = fixture();
         let endpoint = Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap());
         endpoint.ports = vec![PortConfig { published: 8080, ..PortConfig::default() }];
-        let found = |published| {
+        let conflicts_for = |published| {
             let protocol = swarm_overlay_net::Protocol::Tcp;
             let port = HostPort { host_ip: None, published, target: 80, protocol };
-            let found = container_conflicts(&set, &[("0123456789abcdef".into(), port)]);
-            found.iter().map(Conflict::to_string).collect::<String>()
+            let conflicts = container_conflicts(&set, &[("0123456789abcdef".into(), port)]);
+            conflicts.iter().map(Conflict::to_string).collect::<String>()
         };
-        assert!(found(8080).contains("container 0123456789ab of this host"));
-        assert_eq!(found(80), "");
+        assert!(conflicts_for(8080).contains("container 0123456789ab of this host"));
+        assert_eq!(conflicts_for(80), "");
     }
 
     #[test]
-    fn a_program_whose_port_a_service_publishes_is_found() {
+    fn detects_host_process_using_published_port() {
         let (mut set, _) = fixture();
         let port = |published, host_ip: &str| PortConfig {
             published,
@@ -427,8 +434,8 @@ mod tests {
         };
         let endpoint = Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap());
         endpoint.ports = vec![port(22, ""), port(80, "192.0.2.1")];
-        let found = |at: &str| program_conflicts(&set, &[at.parse().unwrap()]).len();
-        assert_eq!([found("0.0.0.0:22"), found("[::]:22"), found("127.0.0.1:22")], [1, 1, 1]);
-        assert_eq!([found("[::]:80"), found("127.0.0.1:80"), found("0.0.0.0:443")], [1, 0, 0]);
+        let count = |addr: &str| process_conflicts(&set, &[addr.parse().unwrap()]).len();
+        assert_eq!([count("0.0.0.0:22"), count("[::]:22"), count("127.0.0.1:22")], [1, 1, 1]);
+        assert_eq!([count("[::]:80"), count("127.0.0.1:80"), count("0.0.0.0:443")], [1, 0, 0]);
     }
 }

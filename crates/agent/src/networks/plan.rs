@@ -28,12 +28,12 @@ pub enum PlanError {
     )]
     NoNodeAddress(String),
     /// Something in the assignment does not parse.
-    #[error("network {network}: invalid {what} \"{value}\"")]
+    #[error("network {network}: invalid {field} \"{value}\"")]
     Invalid {
         /// Name of the network.
         network: String,
         /// Which value.
-        what: &'static str,
+        field: &'static str,
         /// The value.
         value: String,
     },
@@ -62,8 +62,8 @@ pub fn table(
         name: network.name.clone(),
         vni: network.vni,
         subnet: parse(network, "subnet", &network.subnet)?,
-        extra_subnets: more(network)?,
-        ipv6: six(network)?,
+        extra_subnets: extra_subnets(network)?,
+        ipv6: ipv6_subnet(network)?,
         gateway: parse(network, "gateway", &network.gateway)?,
         node_address: parse(network, "node address", node_address)?,
         mtu: mtu(network)?,
@@ -79,7 +79,7 @@ pub fn table(
 
 /// What makes the network here.
 pub fn driver(network: &NetworkAssignment) -> Driver {
-    Driver::of(network.spec.as_ref())
+    Driver::from_spec(network.spec.as_ref())
 }
 
 /// The services on the network, with the tasks that are reached from this node: on a bridge, only its own.
@@ -92,16 +92,16 @@ pub fn endpoints<'a>(
     if driver(network) != Driver::Bridge {
         return all.map(Cow::Borrowed).collect();
     }
-    let own = |endpoint: &EndpointAssignment| {
+    let local_only = |endpoint: &EndpointAssignment| {
         let mut endpoint = endpoint.clone();
         endpoint.backends.retain(|backend| backend.node_id == self_id);
         Cow::Owned(endpoint)
     };
-    all.map(own).collect()
+    all.map(local_only).collect()
 }
 
 /// The hosts' network that a macvlan network is.
-pub fn lan(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError> {
+pub fn macvlan(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError> {
     let spec = network.spec.clone().unwrap_or_default();
     let option = |key: &str| spec.driver_opts.get(key).map_or("", String::as_str);
     Ok(MacvlanNetwork {
@@ -134,7 +134,7 @@ pub fn mesh(set: &Assignments) -> Mesh {
 
 fn mesh_peer(peer: &PeerAssignment) -> Option<MeshPeer> {
     let key = |key: &swarm_api::TunnelKey| {
-        Some(TunnelKey { public: PublicKey::from_slice(&key.public)?, epoch: key.epoch })
+        Some(TunnelKey { public: PublicKey::from_slice(&key.public_key)?, epoch: key.epoch })
     };
     Some(MeshPeer {
         id: peer.id.clone(),
@@ -143,11 +143,11 @@ fn mesh_peer(peer: &PeerAssignment) -> Option<MeshPeer> {
     })
 }
 
-fn more(network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, PlanError> {
-    network.more_subnets.iter().map(|text| parse(network, "subnet", text)).collect()
+fn extra_subnets(network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, PlanError> {
+    network.extra_subnets.iter().map(|text| parse(network, "subnet", text)).collect()
 }
 
-pub(crate) fn six(network: &NetworkAssignment) -> Result<Option<Ipv6Subnet>, PlanError> {
+pub(crate) fn ipv6_subnet(network: &NetworkAssignment) -> Result<Option<Ipv6Subnet>, PlanError> {
     if network.subnet6.is_empty() {
         return Ok(None);
     }
@@ -192,17 +192,17 @@ pub fn protocol(protocol: Protocol) -> NetProtocol {
 
 /// Who gets new connections to the service: tasks that are ready. As long as there is none, those that have started: they may
 /// wait for each other to become ready.
-pub(crate) fn takers<'b>(
+pub(crate) fn eligible_backends<'b>(
     backends: impl Iterator<Item = &'b Backend> + Clone,
 ) -> impl Iterator<Item = &'b Backend> {
-    let any = backends.clone().any(|backend| backend.ready);
-    backends.filter(move |backend| backend.ready || (!any && backend.starting))
+    let has_ready = backends.clone().any(|backend| backend.ready);
+    backends.filter(move |backend| backend.ready || (!has_ready && backend.starting))
 }
 
 /// Clients from outside are led to nobody who is not ready.
 fn vip(endpoint: &EndpointAssignment, is_ingress: bool) -> Option<Vip> {
-    let takers = takers(endpoint.backends.iter()).filter(|b| b.ready || !is_ingress);
-    let mut backends: Vec<Ipv4Addr> = takers.filter_map(|b| b.address.parse().ok()).collect();
+    let eligible = eligible_backends(endpoint.backends.iter()).filter(|b| b.ready || !is_ingress);
+    let mut backends: Vec<Ipv4Addr> = eligible.filter_map(|b| b.address.parse().ok()).collect();
     // The same order on every node: a client is led to the same backend wherever it comes in.
     backends.sort_unstable();
     Some(Vip { address: endpoint.virtual_ip.parse().ok()?, backends, balance: balance(endpoint) })
@@ -227,12 +227,13 @@ fn remote_endpoints(
     nodes: &[Peer],
 ) -> Vec<RemoteEndpoint> {
     // What is on a node that is down is as good as dead: connections to it begin anew elsewhere.
-    let is_heard_of = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
+    let is_up = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
     // Until its node has joined the network there is no way to it.
-    let ways = nodes.iter().filter(|node| node.id != self_id && is_heard_of(&node.id));
-    let ways: HashMap<&str, Ipv4Addr> = ways.map(|node| (&*node.id, node.node_address)).collect();
+    let routes = nodes.iter().filter(|node| node.id != self_id && is_up(&node.id));
+    let routes: HashMap<&str, Ipv4Addr> =
+        routes.map(|node| (&*node.id, node.node_address)).collect();
     let remote = services.iter().flat_map(|e| &e.backends).filter_map(|backend| {
-        let node_address = *ways.get(&*backend.node_id)?;
+        let node_address = *routes.get(&*backend.node_id)?;
         Some(RemoteEndpoint { address: backend.address.parse().ok()?, node_address })
     });
     let mut endpoints: Vec<_> = remote.collect();
@@ -263,12 +264,12 @@ fn peers(set: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
 /// what real links and IPv6 need.
 fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
-    const LINK_MTU_MIN: u32 = 1280;
+    const MIN_LINK_MTU: u32 = 1280;
     if reported == 0 || !matches!(mtu(network), Ok(None)) {
         return None;
     }
     let carries_ipv6 = network.spec.as_ref().filter(|_| !network.subnet6.is_empty());
-    Some(reported.max(LINK_MTU_MIN + carries_ipv6.map_or(0, |spec| spec.wrapping().1)))
+    Some(reported.max(MIN_LINK_MTU + carries_ipv6.map_or(0, |spec| spec.encapsulation().1)))
 }
 
 fn mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
@@ -280,12 +281,12 @@ fn mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
 
 fn parse<T: std::str::FromStr>(
     network: &NetworkAssignment,
-    what: &'static str,
+    field: &'static str,
     value: &str,
 ) -> Result<T, PlanError> {
     value.parse().map_err(|_| PlanError::Invalid {
         network: network.name.clone(),
-        what,
+        field,
         value: value.to_owned(),
     })
 }
@@ -352,7 +353,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_peer_s_mtu_cannot_break_the_network_on_this_node() {
+    fn peer_mtu_is_clamped() {
         let (_, mut network) = fixture();
         network.spec = Some(NetworkSpec::default());
         assert_eq!([0, 1, 1400].map(|mtu| peer_mtu(&network, mtu)), [None, Some(1280), Some(1400)]);
@@ -363,7 +364,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn remote_tasks_are_routed_even_before_they_are_ready() {
+    fn routes_remote_tasks_before_they_are_ready() {
         let (set, network) = fixture();
         let table = table(&set, &network, "n1").unwrap();
         let remote: Vec<_> = table.endpoints.iter().map(|e| e.address.to_string()).collect();
@@ -373,7 +374,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_on_a_node_that_is_down_is_dead() {
+    fn omits_endpoints_on_down_nodes() {
         let (mut set, network) = fixture();
         Arc::make_mut(set.peers.get_mut("n2").unwrap()).ready = false;
         let table = table(&set, &network, "n1").unwrap();
@@ -382,21 +383,21 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn in_a_network_with_ipv6_every_task_has_both_addresses() {
+    fn ipv6_network_derives_task_addresses() {
         let (set, mut network) = fixture();
         network.subnet6 = "fd00:1::/64".into();
         network.gateway6 = "fd00:1::1".into();
-        network.more_subnets = vec!["10.0.2.0/24".into()];
+        network.extra_subnets = vec!["10.0.2.0/24".into()];
         let table = table(&set, &network, "n1").unwrap();
         assert_eq!(table.extra_subnets.len(), 1);
-        let six = table.ipv6.unwrap();
-        let four: Ipv4Addr = "10.0.1.5".parse().unwrap();
+        let ipv6 = table.ipv6.unwrap();
+        let ipv4: Ipv4Addr = "10.0.1.5".parse().unwrap();
         // What the managers show must be what the node does.
-        assert_eq!(six.address_of(four), swarm_api::subnet::six(six.subnet, four));
+        assert_eq!(ipv6.derive_address(ipv4), swarm_api::subnet::derive_ipv6(ipv6.subnet, ipv4));
     }
 
     #[test]
-    fn on_a_bridge_there_are_only_the_node_s_own_tasks() {
+    fn bridge_network_contains_only_local_tasks() {
         let (set, mut network) = fixture();
         let spec = swarm_api::NetworkSpec { driver: "bridge".into(), ..Default::default() };
         network.spec = Some(spec);
@@ -407,23 +408,23 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_network_is_encrypted_unless_it_says_otherwise_and_takes_what_the_managers_show() {
+    fn encryption_is_default_and_overhead_matches_managers() {
         let (set, mut network) = fixture();
         for value in [None, Some("false")] {
             let mut spec = NetworkSpec::default();
             spec.driver_opts.extend(value.map(|v| ("encrypted".to_owned(), v.to_owned())));
-            let taken = swarm_overlay_net::encapsulation(value.is_none());
-            assert_eq!(spec.wrapping(), taken);
+            let expected = swarm_overlay_net::encapsulation(value.is_none());
+            assert_eq!(spec.encapsulation(), expected);
             network.spec = Some(spec);
             assert_eq!(table(&set, &network, "n1").unwrap().encrypted, value.is_none());
         }
     }
 
     #[test]
-    fn a_node_that_says_it_is_where_another_one_is_takes_nothing_from_it() {
+    fn peer_cannot_hijack_address_of_another_node() {
         let (mut set, network) = fixture();
-        let key = |n| swarm_api::TunnelKey { public: vec![n; 32], epoch: 1 };
-        let thief = PeerAssignment {
+        let key = |n| swarm_api::TunnelKey { public_key: vec![n; 32], epoch: 1 };
+        let impostor = PeerAssignment {
             id: "n9".into(),
             data_path_addr: "192.168.7.2".into(),
             tunnel_keys: vec![key(9)],
@@ -434,9 +435,9 @@ pub(crate) mod tests {
             ready: true,
             ..PeerAssignment::default()
         };
-        let new = Arc::make_mut(set.peers.get_mut("n2").unwrap());
-        (new.ready, new.tunnel_keys) = (true, vec![key(2)]);
-        set.peers.insert("n9".into(), thief.into());
+        let genuine = Arc::make_mut(set.peers.get_mut("n2").unwrap());
+        (genuine.ready, genuine.tunnel_keys) = (true, vec![key(2)]);
+        set.peers.insert("n9".into(), impostor.into());
         set.tunnel_secrets.insert(1, Arc::new(vec![5; 32].into()));
         let mesh = mesh(&set);
         let keys = |id: &str| mesh.peers.iter().find(|peer| peer.id == id).unwrap().keys.clone();
@@ -446,19 +447,19 @@ pub(crate) mod tests {
             (&[2; 32], &[9; 32])
         );
         let table = table(&set, &network, "n1").unwrap();
-        let home: Ipv4Addr = "10.0.1.9".parse().unwrap();
-        assert!(table.endpoints.iter().all(|endpoint| endpoint.node_address == home));
+        let node_address: Ipv4Addr = "10.0.1.9".parse().unwrap();
+        assert!(table.endpoints.iter().all(|endpoint| endpoint.node_address == node_address));
     }
 
     #[test]
-    fn a_network_without_an_address_for_this_node_says_so() {
+    fn fails_without_node_address() {
         let (set, mut network) = fixture();
         network.node_address.clear();
         assert!(matches!(table(&set, &network, "n1"), Err(PlanError::NoNodeAddress(_))));
     }
 
     #[test]
-    fn ports_and_policies_reach_the_data_plane_and_backends_have_one_order() {
+    fn converts_ports_and_policies_and_sorts_backends() {
         let (mut set, network) = fixture();
         let endpoint = Arc::make_mut(set.endpoints.get_mut("s1/net1").unwrap());
         endpoint.backends.reverse();

@@ -14,7 +14,7 @@ use crate::assignment::Assignments;
 use crate::networks::repair::log::Repairs;
 
 /// Pause after the check of each container, so that checks of hundreds do not slow down the whole machine.
-const PAUSE: Duration = Duration::from_millis(5);
+const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
 
 impl Networks {
     pub fn repairs(&self) -> Repairs {
@@ -27,8 +27,8 @@ impl Networks {
             .repair()
             .await
             .into_iter()
-            .filter_map(|r| Some((r.place, r.outcome.err()?.to_string())));
-        let outcomes = self.shared.standing.outcomes();
+            .filter_map(|r| Some((r.resource, r.outcome.err()?.to_string())));
+        let outcomes = self.shared.refs.outcomes();
         let name =
             |id: &String| set.networks.get(id).map_or_else(|| id.clone(), |n| n.name.clone());
         let down = outcomes
@@ -38,7 +38,7 @@ impl Networks {
     }
 
     /// Runs `work` on a thread in a task's network namespace.
-    pub async fn within<T: Send + 'static>(
+    pub async fn run_in_sandbox<T: Send + 'static>(
         &self,
         task_id: &str,
         work: impl FnOnce() -> T + Send + 'static,
@@ -47,48 +47,48 @@ impl Networks {
     }
 
     /// Repairs until `over`, which takes effect after the check under way.
-    pub(super) async fn keep_repaired(&self, over: &CancellationToken) {
-        tokio::join!(self.repair_networks(over), self.repair_services(over));
+    pub(super) async fn repair_loop(&self, done: &CancellationToken) {
+        tokio::join!(self.repair_networks(done), self.repair_services(done));
     }
 
-    async fn repair_networks(&self, over: &CancellationToken) {
-        while !over.is_cancelled() {
-            self.note(self.shared.net.repair_networks().await);
+    async fn repair_networks(&self, done: &CancellationToken) {
+        while !done.is_cancelled() {
+            self.record_repairs(self.shared.net.repair_networks().await);
             for id in self.shared.net.sandboxes().await {
-                self.note(self.shared.net.repair_sandbox(&id).await);
-                over.run_until_cancelled(sleep(PAUSE)).await;
-                if over.is_cancelled() {
+                self.record_repairs(self.shared.net.repair_sandbox(&id).await);
+                done.run_until_cancelled(sleep(SANDBOX_CHECK_DELAY)).await;
+                if done.is_cancelled() {
                     return;
                 }
             }
-            over.run_until_cancelled(sleep(REPAIR_INTERVAL)).await;
+            done.run_until_cancelled(sleep(REPAIR_INTERVAL)).await;
         }
     }
 
     /// Repairs the resolver and the tunnel as soon as they end: containers wait for them.
-    async fn repair_services(&self, over: &CancellationToken) {
-        self.repair_names().await;
+    async fn repair_services(&self, done: &CancellationToken) {
+        self.repair_dns().await;
         loop {
             tokio::select! {
-                () = over.cancelled() => return,
+                () = done.cancelled() => return,
                 // The repair starts the tunnel's process again and gives it all that it needs.
-                () = self.shared.net.tunnel_ended() => {
-                    self.note(self.shared.net.repair_networks().await);
+                () = self.shared.net.wait_tunnel_exit() => {
+                    self.record_repairs(self.shared.net.repair_networks().await);
                 }
-                () = self.shared.resolver.ended() => self.repair_names().await,
-                () = sleep(REPAIR_INTERVAL) => self.repair_names().await,
+                () = self.shared.resolver.wait_for_exit() => self.repair_dns().await,
+                () = sleep(REPAIR_INTERVAL) => self.repair_dns().await,
             }
         }
     }
 
     async fn repair(&self) -> Vec<Repair> {
-        self.repair_names().await;
+        self.repair_dns().await;
         let repairs = self.shared.net.repair().await;
-        self.note(&repairs);
+        self.record_repairs(&repairs);
         repairs
     }
 
-    fn note(&self, repairs: impl IntoIterator<Item = impl Borrow<Repair>>) {
-        repairs.into_iter().for_each(|repair| self.shared.repairs.note(repair.borrow()));
+    fn record_repairs(&self, repairs: impl IntoIterator<Item = impl Borrow<Repair>>) {
+        repairs.into_iter().for_each(|repair| self.shared.repairs.record(repair.borrow()));
     }
 }

@@ -15,13 +15,13 @@ impl Networks {
             }
         };
         let key = |key: &swarm_overlay_net::TunnelKey| TunnelKey {
-            public: key.public.bytes().to_vec(),
+            public_key: key.public.bytes().to_vec(),
             epoch: key.epoch,
         };
         let keys: Vec<TunnelKey> = keys.iter().map(key).collect();
-        self.shared.tunnel_keys.send_if_modified(|known| {
-            let differs = *known != keys;
-            *known = keys;
+        self.shared.tunnel_keys.send_if_modified(|current| {
+            let differs = *current != keys;
+            *current = keys;
             differs
         });
     }

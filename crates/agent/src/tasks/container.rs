@@ -18,21 +18,21 @@ use swarm_api::{
     ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, Protocol, PublishMode, Task,
     Userns, stack,
 };
+use swarm_disk::InsufficientSpace;
 use swarm_engine::image::ImageError;
 use swarm_engine::spec::RemoveVolumes;
 use swarm_engine::{ContainerState, Engine, EngineError, HealthState, Owner, Phase};
 use swarm_overlay_net::{HostPort, NetError, Sandbox};
-use swarm_room::NoRoom;
 use tokio::sync::watch;
 
 use crate::assignment::Assignments;
-use crate::describe::NodeFacts;
+use crate::describe::NodeInfo;
 use crate::images::fetch::{FetchError, Fetcher};
+use crate::networks::connections::{Connections, ExpectedPorts};
 use crate::networks::drain::Drain;
 use crate::networks::plan;
-use crate::networks::traffic::{ExpectedPorts, Traffic};
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
-use crate::tasks::controller::{Controller, Executor, Exit, StepError, networks_of};
+use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
 use crate::tasks::lease;
 use crate::tasks::lease::Lease;
 
@@ -42,14 +42,14 @@ use self::create::CreateError;
 pub use self::error::SpecError;
 
 /// Makes the controllers of this node.
-pub struct NodeExecutor(Arc<NodeParts>);
+pub struct NodeExecutor(Arc<NodeContext>);
 
 /// The parts of the node that all controllers use.
-pub struct NodeParts {
+pub struct NodeContext {
     pub engine: Engine,
     pub networks: Networks,
     pub fetcher: Fetcher,
-    pub facts: NodeFacts,
+    pub node_info: NodeInfo,
     pub node_id: String,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub drain: Drain,
@@ -58,8 +58,8 @@ pub struct NodeParts {
 }
 
 impl NodeExecutor {
-    pub fn new(parts: NodeParts) -> Self {
-        Self(Arc::new(parts))
+    pub fn new(context: NodeContext) -> Self {
+        Self(Arc::new(context))
     }
 }
 
@@ -68,11 +68,11 @@ impl Executor for NodeExecutor {
     async fn describe(&self) -> NodeDescription {
         // Reading the host's network may have to wait for changes of networks, and heartbeats wait for this. So the last known
         // state is used if there is one.
-        let known = self.0.networks.host_network().borrow().clone();
-        let host = if known == HostNetwork::default() {
+        let cached = self.0.networks.host_network().borrow().clone();
+        let host = if cached == HostNetwork::default() {
             self.0.networks.refresh_host_network().await
         } else {
-            known
+            cached
         };
         let tunnel_keys = self.0.networks.tunnel_keys().borrow().clone();
         NodeDescription {
@@ -81,7 +81,7 @@ impl Executor for NodeExecutor {
             host_routes: host.routes.iter().map(ToString::to_string).collect(),
             host_ports: host.ports,
             host_udp_ports: host.udp_ports,
-            ..self.0.facts.describe()
+            ..self.0.node_info.describe()
         }
     }
 
@@ -90,7 +90,7 @@ impl Executor for NodeExecutor {
             node: self.0.clone(),
             task: task.clone(),
             creating: Arc::default(),
-            networks: Mutex::new(networks_of(task)),
+            networks: Mutex::new(desired_networks(task)),
             host_ports: Mutex::new(
                 task.status.as_ref().map(|s| s.host_ports.clone()).unwrap_or_default(),
             ),
@@ -100,7 +100,7 @@ impl Executor for NodeExecutor {
 }
 
 struct ContainerController {
-    node: Arc<NodeParts>,
+    node: Arc<NodeContext>,
     task: Task,
     /// Held while the container is created, which must not be interrupted.
     creating: Arc<tokio::sync::Mutex<()>>,
@@ -119,7 +119,9 @@ impl Controller for ContainerController {
         let auth = set.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
         let fetched = self.node.fetcher.ensure(&self.task, auth, &self.progress).await;
         let image = fetched.map_err(|error| match error {
-            FetchError::Store(ImageError::NoRoom(lack)) => self.no_room(&lack),
+            FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
+                self.disk_space_error(&shortage)
+            }
             other => fatal(other),
         })?;
         self.create_container(&image).await
@@ -143,17 +145,17 @@ impl Controller for ContainerController {
 
     async fn start(&self) -> Result<(), StepError> {
         let engine = &self.node.engine;
-        let found = self.find().ok_or_else(|| fatal("its container is gone"))?;
-        if found.phase == Phase::Created {
-            self.take_lease(&found).await?;
+        let container = self.find().ok_or_else(|| fatal("its container is gone"))?;
+        if container.phase == Phase::Created {
+            self.acquire_lease(&container).await?;
             self.publish_ports().await?;
-            engine.start(&found.id).await?;
+            engine.start(&container.id).await?;
         }
-        let mut health = engine.health(&found.id)?;
+        let mut health = engine.health(&container.id)?;
         let settled = async {
             let state = health.wait_for(|h| *h != HealthState::Starting).await.map(|h| *h).ok();
             if state == Some(HealthState::None) {
-                self.traffic().wait_for_ports(self.expected_ports().await).await;
+                self.connections().wait_for_ports(self.expected_ports().await).await;
             }
             state
         };
@@ -161,12 +163,12 @@ impl Controller for ContainerController {
             // The end counts first, because the health is lost with it.
             biased;
             // A task that ends at once with code 0 has run. One that fails has not started.
-            exit = engine.wait(&found.id) => match exit? {
+            exit = engine.wait(&container.id) => match exit? {
                 exit if exit.code == 0 => Ok(()),
-                exit => Err(fatal(exit_of(&exit))),
+                exit => Err(fatal(to_exit(&exit))),
             },
             state = settled => match state {
-                Some(HealthState::Unhealthy) => Err(fatal(self.unhealthy())),
+                Some(HealthState::Unhealthy) => Err(fatal(self.unhealthy_message())),
                 _ => Ok(()),
             },
         }
@@ -174,55 +176,55 @@ impl Controller for ContainerController {
 
     async fn wait(&self) -> Result<Exit, StepError> {
         let engine = &self.node.engine;
-        let found = self.find().ok_or_else(|| fatal("its container is gone"))?;
-        let mut health = engine.health(&found.id)?;
+        let container = self.find().ok_or_else(|| fatal("its container is gone"))?;
+        let mut health = engine.health(&container.id)?;
         let unhealthy = async {
             // Without a sender, the health is unknown.
             if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
-        let ended = tokio::select! {
-            exit = engine.wait(&found.id) => Some(exit?),
+        let outcome = tokio::select! {
+            exit = engine.wait(&container.id) => Some(exit?),
             () = unhealthy => None,
         };
-        let exit = match ended {
+        let exit = match outcome {
             Some(exit) => exit,
             None => {
                 // The stop fails the checks that come after it.
-                let reason = self.unhealthy();
-                self.stop(&found).await?;
-                let mut exit = engine.wait(&found.id).await?;
+                let reason = self.unhealthy_message();
+                self.stop(&container).await?;
+                let mut exit = engine.wait(&container.id).await?;
                 exit.error = Some(reason);
                 exit
             }
         };
-        Ok(exit_of(&exit))
+        Ok(to_exit(&exit))
     }
 
     async fn shutdown(&self) -> Result<(), StepError> {
         drop(self.creating.lock().await);
-        let Some(found) = self.find() else { return Ok(()) };
-        match found.phase {
+        let Some(container) = self.find() else { return Ok(()) };
+        match container.phase {
             Phase::Exited(_) => return Ok(()),
             // The first process of a container that was never started waits for its start, and must be ended too.
-            Phase::Created => return self.stop(&found).await,
+            Phase::Created => return self.stop(&container).await,
             Phase::Running => {}
         }
         let networks = self.networks();
         if !networks.is_empty() {
             self.node.drain.wait(&Task { networks, ..self.task.clone() }).await;
-            self.traffic().wait_until_served().await;
+            self.connections().wait_until_served().await;
         }
-        self.stop(&found).await?;
-        self.traffic().wait_until_sent().await;
+        self.stop(&container).await?;
+        self.connections().wait_until_sent().await;
         Ok(())
     }
 
     async fn remove(&self) -> Result<(), StepError> {
         drop(self.creating.lock().await);
-        if let Some(found) = self.find() {
-            let removed = self.node.engine.remove(&found.id, RemoveVolumes::Anonymous).await;
+        if let Some(container) = self.find() {
+            let removed = self.node.engine.remove(&container.id, RemoveVolumes::Anonymous).await;
             match removed {
                 Ok(()) | Err(EngineError::NotFound(_)) => {}
                 Err(error) => return Err(error.into()),
@@ -232,16 +234,16 @@ impl Controller for ContainerController {
     }
 
     async fn status(&self) -> Option<ContainerStatus> {
-        let found = self.find()?;
+        let container = self.find()?;
         Some(ContainerStatus {
-            pid: found.pid.unwrap_or_default().into(),
-            exit_code: match &found.phase {
+            pid: container.pid.unwrap_or_default().into(),
+            exit_code: match &container.phase {
                 Phase::Exited(exit) => exit.code,
                 _ => 0,
             },
-            hostname: found.spec().effective_hostname(&found.id).to_owned(),
-            userns: found.spec().users.map_or(Userns::Host, |_| Userns::Private).into(),
-            container_id: found.id,
+            hostname: container.spec().effective_hostname(&container.id).to_owned(),
+            userns: container.spec().users.map_or(Userns::Host, |_| Userns::Private).into(),
+            container_id: container.id,
         })
     }
 
@@ -261,21 +263,21 @@ impl ContainerController {
     }
 
     fn find(&self) -> Option<ContainerState> {
-        let found = self.node.engine.inspect(&self.task.full_name()).ok()?;
+        let container = self.node.engine.inspect(&self.task.full_name()).ok()?;
         // A user of this host may have given another container the same name.
-        (found.owner() == Owner::Task).then_some(found)
+        (container.owner() == Owner::Task).then_some(container)
     }
 
     /// The error of a task whose container is unhealthy, with the reason that the last check gave.
-    fn unhealthy(&self) -> String {
-        match self.find().map(|found| found.health_failure) {
+    fn unhealthy_message(&self) -> String {
+        match self.find().map(|container| container.health_failure) {
             Some(failure) if !failure.is_empty() => format!("unhealthy container: {failure}"),
             _ => "unhealthy container".to_owned(),
         }
     }
 
-    fn traffic(&self) -> Traffic<'_> {
-        Traffic::of(&self.node.networks, &self.task.id)
+    fn connections(&self) -> Connections<'_> {
+        Connections::new(&self.node.networks, &self.task.id)
     }
 
     /// The ports on which clients expect the task: those that the service publishes, or else one of those that the image exposes.
@@ -294,23 +296,23 @@ impl ContainerController {
     }
 
     /// Gives a singleton its lease, without which it does not start.
-    async fn take_lease(&self, found: &ContainerState) -> Result<(), StepError> {
-        if !found.labels().contains_key(lease::LABEL) {
+    async fn acquire_lease(&self, container: &ContainerState) -> Result<(), StepError> {
+        if !container.labels().contains_key(lease::LABEL) {
             return Ok(());
         }
         let waiting = || StepError::Temporary("waiting for the managers' leave to run".into());
-        let left = self.node.lease.left().ok_or_else(waiting)?;
-        Ok(self.node.engine.lease(&found.id, left).await?)
+        let remaining = self.node.lease.remaining().ok_or_else(waiting)?;
+        Ok(self.node.engine.lease(&container.id, remaining).await?)
     }
 
     /// Stops the container with its own signal and grace period.
-    async fn stop(&self, found: &ContainerState) -> Result<(), StepError> {
-        Ok(self.node.engine.stop(&found.id, None, None).await.map(drop)?)
+    async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
+        Ok(self.node.engine.stop(&container.id, None, None).await.map(drop)?)
     }
 
     /// The error names the node, because it is read on others.
-    fn no_room(&self, lack: &NoRoom) -> StepError {
-        fatal(lack.on(&format!("node {}", self.node.facts.hostname())))
+    fn disk_space_error(&self, shortage: &InsufficientSpace) -> StepError {
+        fatal(shortage.with_location(&format!("node {}", self.node.node_info.hostname())))
     }
 
     fn has_sandbox(&self) -> bool {
@@ -334,7 +336,7 @@ impl ContainerController {
             // Until this task starts, its predecessor may have the ports.
             ports: if self.is_running() { self.requested_ports() } else { Vec::new() },
             proxied: self.proxied_ports(),
-            stack: stack::of(self.task.service_annotations.as_ref()).to_owned(),
+            stack: stack::namespace(self.task.service_annotations.as_ref()).to_owned(),
             dns: self.container_spec()?.dns.clone().unwrap_or_default(),
             resumed,
         };
@@ -345,7 +347,7 @@ impl ContainerController {
             }
             other => fatal(other).into(),
         })?;
-        self.note_ports(&sandbox.host_ports);
+        self.record_ports(&sandbox.host_ports);
         Ok(sandbox)
     }
 
@@ -356,17 +358,17 @@ impl ContainerController {
             return Ok(());
         }
         let sandbox = self.node.networks.publish_ports(&self.task.id, &ports).await;
-        self.note_ports(&sandbox.map_err(fatal)?.host_ports);
+        self.record_ports(&sandbox.map_err(fatal)?.host_ports);
         Ok(())
     }
 
-    fn note_ports(&self, ports: &[HostPort]) {
+    fn record_ports(&self, ports: &[HostPort]) {
         let bound = ports.iter().map(bound_port).collect();
         *self.host_ports.lock() = bound;
     }
 
     fn is_running(&self) -> bool {
-        self.find().is_some_and(|found| found.phase == Phase::Running)
+        self.find().is_some_and(|container| container.phase == Phase::Running)
     }
 
     fn networks(&self) -> Vec<NetworkAttachment> {
@@ -385,14 +387,14 @@ impl ContainerController {
 
     /// Whether the task needs the node's local network, because it has no other or asks for `bridge`.
     fn needs_local(&self) -> bool {
-        (self.first_target() != "none" && self.networks().iter().all(|n| n.connected))
+        (self.first_target() != "none" && self.networks().iter().all(|n| n.dynamic))
             || self.targets().any(|target| target == "bridge")
     }
 
     /// Ports with the PROXY protocol: the task's own and the published one. The task does not learn to which node its client has
     /// connected, so the address is this node's.
     fn proxied_ports(&self) -> Vec<(u16, SocketAddrV4)> {
-        let node = self.node.facts.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);
+        let node = self.node.node_info.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
         let proxied = ports.iter().filter(|port| port.proxy).filter_map(|port| {
             let address = port.host_ip.parse().unwrap_or(node);
@@ -438,7 +440,7 @@ fn bound_port(port: &HostPort) -> PortConfig {
     }
 }
 
-fn exit_of(status: &swarm_engine::ExitStatus) -> Exit {
+fn to_exit(status: &swarm_engine::ExitStatus) -> Exit {
     let out_of_memory = || status.oom_killed.then(|| "out of memory".to_owned());
     let detail = status.error.clone().or_else(out_of_memory);
     Exit { code: status.code, detail, node_restarted: status.node_restarted }
@@ -447,7 +449,7 @@ fn exit_of(status: &swarm_engine::ExitStatus) -> Exit {
 /// The task's container is known to whoever reads of the task, and its long name would hide the reason in tables.
 impl From<EngineError> for StepError {
     fn from(error: EngineError) -> Self {
-        Self::Fatal(error.without_name())
+        Self::Fatal(error.short_message())
     }
 }
 

@@ -39,8 +39,8 @@ pub enum StepError {
 }
 
 /// The networks that the task's container must be in.
-pub fn networks_of(task: &Task) -> Vec<NetworkAttachment> {
-    task.networks.iter().filter(|attachment| !attachment.leaving).cloned().collect()
+pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
+    task.networks.iter().filter(|attachment| !attachment.detaching).cloned().collect()
 }
 
 /// Life of one task's container.

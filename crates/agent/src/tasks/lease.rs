@@ -17,14 +17,14 @@ pub const LABEL: &str = "com.docker.swarm.singleton";
 pub struct Lease(watch::Receiver<Option<Instant>>);
 
 impl Lease {
-    pub fn new(end: watch::Receiver<Option<Instant>>) -> Self {
-        Self(end)
+    pub fn new(expiry: watch::Receiver<Option<Instant>>) -> Self {
+        Self(expiry)
     }
 
     /// The time that is left; `None` if the lease has expired.
-    pub fn left(&self) -> Option<Duration> {
-        let left = (*self.0.borrow())?.saturating_duration_since(Instant::now());
-        (!left.is_zero()).then_some(left)
+    pub fn remaining(&self) -> Option<Duration> {
+        let remaining = (*self.0.borrow())?.saturating_duration_since(Instant::now());
+        (!remaining.is_zero()).then_some(remaining)
     }
 
     /// Passes each renewal on to the shims, until cancelled.
@@ -43,8 +43,8 @@ impl Lease {
     }
 
     async fn renew(self, engine: Engine, container: ContainerState) {
-        let Some(left) = self.left() else { return };
-        if let Err(error) = engine.lease(&container.id, left).await {
+        let Some(remaining) = self.remaining() else { return };
+        if let Err(error) = engine.lease(&container.id, remaining).await {
             tracing::warn!(
                 container = %container.name, %error,
                 "could not renew the lease of a container"

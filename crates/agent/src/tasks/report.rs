@@ -6,40 +6,40 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message;
-use swarm_api::{RefusedStatus, Task, TaskStatus, TaskStatusUpdate};
+use swarm_api::{RejectedStatus, Task, TaskStatus, TaskStatusUpdate};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
 
-use crate::tasks::ledger::Ledger;
+use crate::tasks::store::TaskStore;
 
 /// Most statuses in one call.
-const BATCH_MAX: usize = 2_000;
+const MAX_BATCH_LEN: usize = 2_000;
 /// Most bytes in one call, unless a single status has more: managers take messages of 8 MiB.
-const BATCH_BYTES_MAX: usize = 2 << 20;
+const MAX_BATCH_BYTES: usize = 2 << 20;
 
 /// Refused statuses that are remembered: enough to show that something is wrong.
-const REFUSED_MAX: usize = 100;
+const MAX_REJECTED: usize = 100;
 
 /// Changes of state that are kept for a slow listener.
-const CHANGES_MAX: usize = 1024;
+const CHANGE_BUFFER_SIZE: usize = 1024;
 
 /// A task before and after a change of its state.
 #[derive(Clone, Debug)]
 pub struct StatusChange {
-    pub before: Arc<Task>,
-    pub now: Arc<Task>,
+    pub previous: Arc<Task>,
+    pub current: Arc<Task>,
 }
 
 /// The pending statuses. Clones share them.
 #[derive(Clone)]
-pub struct Reports {
+pub struct StatusQueue {
     shared: Arc<Shared>,
 }
 
 /// Statuses that are being sent. If this is dropped before it is settled, they are pending again: a session may end while it
 /// waits for an answer, and the managers would believe for ever that a task runs whose end nobody reports.
 pub struct Batch {
-    reports: Reports,
+    reports: StatusQueue,
     updates: Vec<TaskStatusUpdate>,
 }
 
@@ -49,18 +49,18 @@ impl Batch {
     }
 
     /// The managers have accepted all statuses except `refused`, which are not sent again.
-    pub fn settle(mut self, refused: Vec<RefusedStatus>) {
+    pub fn complete(mut self, rejected: Vec<RejectedStatus>) {
         let mut problems = self.reports.shared.problems.lock();
         problems.failing = None;
         for update in self.updates.drain(..) {
-            problems.refused.remove(&update.task_id);
+            problems.rejected.remove(&update.task_id);
         }
-        for RefusedStatus { task_id, reason } in refused {
+        for RejectedStatus { task_id, reason } in rejected {
             tracing::warn!(task = %task_id, %reason, "the managers refused the status of a task");
-            problems.refused.insert(task_id, reason);
+            problems.rejected.insert(task_id, reason);
         }
-        while problems.refused.len() > REFUSED_MAX {
-            problems.refused.pop_first();
+        while problems.rejected.len() > MAX_REJECTED {
+            problems.rejected.pop_first();
         }
     }
 }
@@ -68,7 +68,7 @@ impl Batch {
 impl Drop for Batch {
     fn drop(&mut self) {
         if !self.updates.is_empty() {
-            self.reports.put_back(std::mem::take(&mut self.updates));
+            self.reports.requeue(std::mem::take(&mut self.updates));
         }
     }
 }
@@ -79,7 +79,7 @@ struct Shared {
     pending: Mutex<BTreeMap<String, TaskStatus>>,
     changes: broadcast::Sender<StatusChange>,
     wake: Notify,
-    ledger: Ledger,
+    store: TaskStore,
     problems: Mutex<ReportProblems>,
 }
 
@@ -89,34 +89,34 @@ pub struct ReportProblems {
     /// The time since which every call has failed, and the reason of the last failure.
     pub failing: Option<(Instant, String)>,
     /// Tasks whose newest status the managers refused, with the reason.
-    pub refused: BTreeMap<String, String>,
+    pub rejected: BTreeMap<String, String>,
 }
 
-impl Reports {
-    pub fn new(ledger: Ledger) -> Self {
+impl StatusQueue {
+    pub fn new(store: TaskStore) -> Self {
         let (tasks, pending, problems) = (Mutex::default(), Mutex::default(), Mutex::default());
-        let changes = broadcast::Sender::new(CHANGES_MAX);
-        let shared = Shared { tasks, pending, changes, wake: Notify::new(), ledger, problems };
+        let changes = broadcast::Sender::new(CHANGE_BUFFER_SIZE);
+        let shared = Shared { tasks, pending, changes, wake: Notify::new(), store, problems };
         Self { shared: Arc::new(shared) }
     }
 
     /// Replaces the status of a task.
     pub fn put(&self, task: &Task, mut status: TaskStatus) {
-        status.shorten();
-        self.shared.ledger.record(task, &status);
-        let now = Arc::new(Task { status: Some(status.clone()), ..task.clone() });
-        let before = self.shared.tasks.lock().insert(task.id.clone(), now.clone());
-        if let Some(before) = before.filter(|before| before.state() != now.state()) {
+        status.truncate_messages();
+        self.shared.store.record(task, &status);
+        let current = Arc::new(Task { status: Some(status.clone()), ..task.clone() });
+        let previous = self.shared.tasks.lock().insert(task.id.clone(), current.clone());
+        if let Some(previous) = previous.filter(|previous| previous.state() != current.state()) {
             // Mostly nobody listens.
-            let _ = self.shared.changes.send(StatusChange { before, now });
+            let _ = self.shared.changes.send(StatusChange { previous, current });
         }
         self.shared.pending.lock().insert(task.id.clone(), status);
         self.shared.wake.notify_one();
     }
 
     /// The task is gone from this node.
-    pub fn forget(&self, task_id: &str) {
-        self.shared.ledger.forget(task_id);
+    pub fn remove(&self, task_id: &str) {
+        self.shared.store.remove(task_id);
         self.shared.tasks.lock().remove(task_id);
     }
 
@@ -146,14 +146,14 @@ impl Reports {
     }
 
     /// Notes that a call has failed.
-    pub fn note_failure(&self, reason: &str) {
+    pub fn record_failure(&self, reason: &str) {
         let mut problems = self.shared.problems.lock();
         let since = problems.failing.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         problems.failing = Some((since, reason.to_owned()));
     }
 
     /// Makes statuses pending again, except where a newer one has come meanwhile.
-    fn put_back(&self, updates: Vec<TaskStatusUpdate>) {
+    fn requeue(&self, updates: Vec<TaskStatusUpdate>) {
         let mut pending = self.shared.pending.lock();
         for update in updates {
             if let Some(status) = update.status {
@@ -168,7 +168,7 @@ impl Reports {
         let (mut updates, mut bytes) = (Vec::new(), 0);
         while let Some(next) = pending.first_entry() {
             bytes += next.get().encoded_len();
-            if !updates.is_empty() && (updates.len() == BATCH_MAX || bytes > BATCH_BYTES_MAX) {
+            if !updates.is_empty() && (updates.len() == MAX_BATCH_LEN || bytes > MAX_BATCH_BYTES) {
                 break;
             }
             let (task_id, status) = next.remove_entry();
@@ -188,9 +188,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_newest_status_of_a_task_is_sent() {
+    async fn sends_only_latest_status() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = Reports::new(Ledger::open(dir.path()).unwrap());
+        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
         reports.put(&task, status(TaskState::Accepted));
         reports.put(&task, status(TaskState::Preparing));
@@ -198,15 +198,15 @@ mod tests {
         assert_eq!(batch.updates().len(), 1);
         assert_eq!(batch.updates()[0].status.as_ref().unwrap().state(), TaskState::Preparing);
         assert_eq!(reports.tasks()[0].state(), TaskState::Preparing);
-        reports.forget("t1");
+        reports.remove("t1");
         assert!(reports.tasks().is_empty());
     }
 
     #[tokio::test]
-    async fn texts_of_any_length_are_shortened_before_they_are_written_or_sent() {
+    async fn truncates_long_messages_before_storing_and_sending() {
         let dir = tempfile::tempdir().unwrap();
-        let ledger = Ledger::open(dir.path()).unwrap();
-        let reports = Reports::new(ledger.clone());
+        let store = TaskStore::open(dir.path()).unwrap();
+        let reports = StatusQueue::new(store.clone());
         let text = format!("unsafe layer entry {}: too long", "x".repeat(10 << 20));
         let (message, err) = (text.clone(), text);
         let long = TaskStatus { message, err, ..status(TaskState::Rejected) };
@@ -216,25 +216,25 @@ mod tests {
         assert_eq!(batch.updates().len(), 2, "the long one does not keep the other back");
         let sent = batch.updates()[0].status.clone().unwrap();
         assert!(sent.encoded_len() < 4096 && sent.err.ends_with("x: too long"), "{}", sent.err);
-        let written = ledger.tasks().unwrap();
+        let written = store.tasks().unwrap();
         assert!(written.iter().all(|task| task.encoded_len() < 4096));
     }
 
     #[tokio::test]
-    async fn what_an_older_daemon_wrote_down_at_length_is_taken_up_shortened() {
+    async fn truncates_long_messages_in_stored_records() {
         let dir = tempfile::tempdir().unwrap();
         let status = TaskStatus { err: "x".repeat(6 << 20), ..status(TaskState::Rejected) };
         let task = Task { id: "t1".into(), status: Some(status), ..Task::default() };
         std::fs::write(dir.path().join("t1.task"), task.encode_to_vec()).unwrap();
-        let found = Ledger::open(dir.path()).unwrap().tasks().unwrap();
-        assert_eq!(found[0].state(), TaskState::Rejected);
-        assert!(found[0].encoded_len() < 4096);
+        let loaded = TaskStore::open(dir.path()).unwrap().tasks().unwrap();
+        assert_eq!(loaded[0].state(), TaskState::Rejected);
+        assert!(loaded[0].encoded_len() < 4096);
     }
 
     #[tokio::test]
-    async fn a_batch_is_no_larger_than_managers_take() {
+    async fn batch_respects_message_size_limit() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = Reports::new(Ledger::open(dir.path()).unwrap());
+        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let long = TaskStatus { err: "x".repeat(1024), ..status(TaskState::Failed) };
         for n in 0..3000 {
             reports.put(&Task { id: format!("t{n}"), ..Task::default() }, long.clone());
@@ -245,41 +245,41 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_managers_refuse_is_known_until_they_take_something_newer() {
+    async fn rejection_is_cleared_by_newer_accepted_status() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = Reports::new(Ledger::open(dir.path()).unwrap());
+        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
         reports.put(&task, status(TaskState::Accepted));
-        reports.note_failure("no answer");
+        reports.record_failure("no answer");
         assert_eq!(reports.problems().failing.unwrap().1, "no answer");
-        let refused = RefusedStatus { task_id: "t1".into(), reason: "too large".into() };
-        reports.take().await.settle(vec![refused]);
+        let rejected = RejectedStatus { task_id: "t1".into(), reason: "too large".into() };
+        reports.take().await.complete(vec![rejected]);
         assert!(reports.problems().failing.is_none());
-        assert_eq!(reports.problems().refused["t1"], "too large");
+        assert_eq!(reports.problems().rejected["t1"], "too large");
         reports.put(&task, status(TaskState::Running));
-        reports.take().await.settle(Vec::new());
-        assert!(reports.problems().refused.is_empty());
+        reports.take().await.complete(Vec::new());
+        assert!(reports.problems().rejected.is_empty());
     }
 
     #[tokio::test]
-    async fn a_refused_batch_does_not_overwrite_what_is_newer() {
+    async fn requeued_batch_does_not_overwrite_newer_status() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = Reports::new(Ledger::open(dir.path()).unwrap());
+        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
         reports.put(&task, status(TaskState::Accepted));
         let batch = reports.take().await;
         reports.put(&task, status(TaskState::Running));
         drop(batch);
-        let again = reports.take().await;
-        assert_eq!(again.updates()[0].status.as_ref().unwrap().state(), TaskState::Running);
-        again.settle(Vec::new());
+        let retry = reports.take().await;
+        assert_eq!(retry.updates()[0].status.as_ref().unwrap().state(), TaskState::Running);
+        retry.complete(Vec::new());
         assert!(reports.next_batch().is_empty());
     }
 
     #[tokio::test]
-    async fn what_was_being_sent_when_its_session_ended_is_sent_by_the_next() {
+    async fn in_flight_batch_is_resent_by_next_session() {
         let dir = tempfile::tempdir().unwrap();
-        let reports = Reports::new(Ledger::open(dir.path()).unwrap());
+        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         reports.put(&Task { id: "t1".into(), ..Task::default() }, status(TaskState::Shutdown));
         let sending = async {
             let _batch = reports.take().await;

@@ -37,7 +37,7 @@ pub fn next(state: TaskState, desired: TaskState) -> Step {
 }
 
 /// The state after a failure in `state`: a task that never started is rejected.
-pub fn failure_of(state: TaskState) -> TaskState {
+pub fn failure_state(state: TaskState) -> TaskState {
     if state < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed }
 }
 
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_walks_from_assigned_to_running_one_step_at_a_time() {
+    fn advances_from_assigned_to_running() {
         let steps = [
             (TaskState::Assigned, Step::Accept),
             (TaskState::Accepted, Step::Prepare),
@@ -62,13 +62,13 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_shall_be_ready_is_prepared_but_not_started() {
+    fn desired_ready_prepares_without_starting() {
         assert_eq!(next(TaskState::Accepted, TaskState::Ready), Step::Prepare);
         assert_eq!(next(TaskState::Ready, TaskState::Ready), Step::Idle);
     }
 
     #[test]
-    fn a_task_that_shall_stop_is_shut_down_wherever_it_is_and_only_once() {
+    fn shuts_down_once_from_any_active_state() {
         for state in [TaskState::Assigned, TaskState::Preparing, TaskState::Running] {
             assert_eq!(next(state, TaskState::Remove), Step::Shutdown);
         }
@@ -76,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_before_the_start_is_a_rejection() {
-        assert_eq!(failure_of(TaskState::Preparing), TaskState::Rejected);
-        assert_eq!(failure_of(TaskState::Starting), TaskState::Failed);
+    fn failure_before_start_is_rejection() {
+        assert_eq!(failure_state(TaskState::Preparing), TaskState::Rejected);
+        assert_eq!(failure_state(TaskState::Starting), TaskState::Failed);
     }
 }

@@ -5,25 +5,25 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::time::timestamp;
-use swarm_api::{EndReason, NetworkAttachment, Task, TaskState, TaskStatus};
+use swarm_api::{NetworkAttachment, Task, TaskState, TaskStatus, TerminationReason};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::tasks::controller::{Controller, Exit, StepError, networks_of};
-use crate::tasks::report::Reports;
-use crate::tasks::step::{Step, failure_of, next};
+use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
+use crate::tasks::report::StatusQueue;
+use crate::tasks::step::{Step, failure_state, next};
 
 /// Pause after a temporary failure of a step.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A task fails after so many temporary failures of a step, so that the managers can try it elsewhere.
-const RETRIES_MAX: u32 = 30;
+const MAX_RETRIES: u32 = 30;
 
 /// Message of a running task.
 const STARTED: &str = "started";
 
 /// What an actor must do.
 #[derive(Debug, Clone)]
-pub enum Order {
+pub enum TaskCommand {
     /// Bring the task to its desired state.
     Run(Box<Task>),
     /// End the task and remove its container.
@@ -35,8 +35,8 @@ pub struct TaskActor {
     task: Task,
     status: TaskStatus,
     controller: Arc<dyn Controller>,
-    orders: watch::Receiver<Order>,
-    reports: Reports,
+    commands: watch::Receiver<TaskCommand>,
+    reports: StatusQueue,
     cancel: CancellationToken,
     /// The networks that the container is attached to, or is being attached to.
     networks: Vec<NetworkAttachment>,
@@ -48,7 +48,7 @@ pub struct TaskActor {
 
 /// What may happen while a container runs.
 enum Event {
-    Ended(Result<Exit, StepError>),
+    Exited(Result<Exit, StepError>),
     Attached(Result<(), StepError>),
 }
 
@@ -57,28 +57,39 @@ impl TaskActor {
     pub fn new(
         task: Task,
         controller: Arc<dyn Controller>,
-        orders: watch::Receiver<Order>,
-        reports: Reports,
+        commands: watch::Receiver<TaskCommand>,
+        reports: StatusQueue,
         cancel: CancellationToken,
     ) -> Self {
         let status = task.status.clone().unwrap_or_default();
-        let networks = networks_of(&task);
+        let networks = desired_networks(&task);
         // An earlier daemon may have been interrupted while it attached the container to more networks.
-        let is_attached = status.connected.is_empty() && task.networks.iter().all(|n| !n.connected);
+        let is_attached =
+            status.connected_networks.is_empty() && task.networks.iter().all(|n| !n.dynamic);
         let progress = controller.progress();
-        Self { task, status, controller, orders, reports, cancel, networks, is_attached, progress }
+        Self {
+            task,
+            status,
+            controller,
+            commands,
+            reports,
+            cancel,
+            networks,
+            is_attached,
+            progress,
+        }
     }
 
     /// Returns true when the task was removed, and false when the daemon stops, where the container goes on.
     pub async fn run(mut self) -> bool {
         self.resume().await;
         loop {
-            if self.read_order() {
+            if self.read_command() {
                 self.remove().await;
                 return true;
             }
             match next(self.status.state(), self.task.desired_state()) {
-                Step::Accept => self.enter(TaskState::Accepted, "accepted").await,
+                Step::Accept => self.transition(TaskState::Accepted, "accepted").await,
                 Step::Prepare => self.prepare().await,
                 Step::Start => self.start().await,
                 Step::Wait => self.wait().await,
@@ -87,7 +98,7 @@ impl TaskActor {
                     let cancel = self.cancel.clone();
                     tokio::select! {
                         () = cancel.cancelled() => {}
-                        changed = self.orders.changed() => if changed.is_err() { return false },
+                        changed = self.commands.changed() => if changed.is_err() { return false },
                     }
                 }
             }
@@ -115,16 +126,16 @@ impl TaskActor {
     }
 
     /// Whether the task or the daemon must end.
-    fn must_end(&mut self) -> bool {
+    fn should_stop(&mut self) -> bool {
         self.cancel.is_cancelled()
-            || self.read_order()
+            || self.read_command()
             || self.task.desired_state() >= TaskState::Shutdown
     }
 
     /// Takes over the newest order. Returns true if the task must be removed.
-    fn read_order(&mut self) -> bool {
-        match &*self.orders.borrow_and_update() {
-            Order::Run(task) => {
+    fn read_command(&mut self) -> bool {
+        match &*self.commands.borrow_and_update() {
+            TaskCommand::Run(task) => {
                 // Desired states only move forward.
                 if task.desired_state() > self.task.desired_state() {
                     self.task.desired_state = task.desired_state;
@@ -132,25 +143,25 @@ impl TaskActor {
                 self.task.networks.clone_from(&task.networks);
                 false
             }
-            Order::Remove => true,
+            TaskCommand::Remove => true,
         }
     }
 
     async fn prepare(&mut self) {
-        self.enter(TaskState::Preparing, "preparing").await;
+        self.transition(TaskState::Preparing, "preparing").await;
         let controller = self.controller.clone();
         match self.attempt(move || prepare_once(controller.clone())).await {
-            Some(Ok(())) => self.enter(TaskState::Ready, "prepared").await,
+            Some(Ok(())) => self.transition(TaskState::Ready, "prepared").await,
             Some(Err(error)) => self.fail(error.to_string()).await,
             None => {}
         }
     }
 
     async fn start(&mut self) {
-        self.enter(TaskState::Starting, "starting").await;
+        self.transition(TaskState::Starting, "starting").await;
         let controller = self.controller.clone();
         match self.attempt(move || start_once(controller.clone())).await {
-            Some(Ok(())) => self.enter(TaskState::Running, STARTED).await,
+            Some(Ok(())) => self.transition(TaskState::Running, STARTED).await,
             Some(Err(error)) => {
                 let _ = self.controller.shutdown().await;
                 self.fail(error.to_string()).await;
@@ -162,30 +173,30 @@ impl TaskActor {
     /// Waits for the container's end. Meanwhile, attaches it to networks and detaches it, as ordered.
     async fn wait(&mut self) {
         let controller = self.controller.clone();
-        let mut end = std::pin::pin!(controller.wait());
-        let ended = loop {
+        let mut wait = std::pin::pin!(controller.wait());
+        let result = loop {
             let networks = self.networks_to_attach();
             let next = async {
                 tokio::select! {
                     biased;
-                    ended = &mut end => Event::Ended(ended),
-                    done = attach(&*controller, networks) => Event::Attached(done),
+                    result = &mut wait => Event::Exited(result),
+                    result = attach(&*controller, networks) => Event::Attached(result),
                 }
             };
             match self.unless_interrupted(next).await {
-                Some(Event::Ended(ended)) => break ended,
-                Some(Event::Attached(done)) => self.note_attached(done).await,
-                None if self.must_end() => return,
+                Some(Event::Exited(result)) => break result,
+                Some(Event::Attached(result)) => self.handle_attach_result(result).await,
+                None if self.should_stop() => return,
                 None => {}
             }
         };
-        match ended {
+        match result {
             Ok(exit) if self.has_finished(&exit) => {
-                self.enter(TaskState::Complete, "finished").await;
+                self.transition(TaskState::Complete, "finished").await;
             }
             Ok(exit) => {
                 if exit.node_restarted {
-                    self.status.set_end_reason(EndReason::NodeRestarted);
+                    self.status.set_termination_reason(TerminationReason::NodeRestarted);
                 }
                 self.fail(exit.to_string()).await;
             }
@@ -202,33 +213,33 @@ impl TaskActor {
 
     /// The networks that the container must be attached to; `None` if it is.
     fn networks_to_attach(&mut self) -> Option<Vec<NetworkAttachment>> {
-        if self.has_other_networks() {
-            (self.networks, self.is_attached) = (networks_of(&self.task), false);
+        if self.networks_changed() {
+            (self.networks, self.is_attached) = (desired_networks(&self.task), false);
         }
         (!self.is_attached).then(|| self.networks.clone())
     }
 
-    async fn note_attached(&mut self, done: Result<(), StepError>) {
-        if let Err(error) = done {
+    async fn handle_attach_result(&mut self, result: Result<(), StepError>) {
+        if let Err(error) = result {
             return self.set_message(&error.to_string()).await;
         }
         self.is_attached = true;
-        let connected = self.networks.iter().filter(|n| n.connected);
-        self.status.connected = connected.map(|n| n.network_id.clone()).collect();
+        let connected = self.networks.iter().filter(|n| n.dynamic);
+        self.status.connected_networks = connected.map(|n| n.network_id.clone()).collect();
         STARTED.clone_into(&mut self.status.message);
         self.reports.put(&self.task, self.status.clone());
     }
 
     /// Whether the task runs and has been ordered into other networks.
-    fn has_other_networks(&self) -> bool {
-        self.status.state() == TaskState::Running && self.networks != networks_of(&self.task)
+    fn networks_changed(&self) -> bool {
+        self.status.state() == TaskState::Running && self.networks != desired_networks(&self.task)
     }
 
     async fn shutdown(&mut self) {
         let (controller, cancel) = (self.controller.clone(), self.cancel.clone());
         // A daemon that stops does not wait for grace periods: the next one continues the shutdown.
         match cancel.run_until_cancelled(controller.shutdown()).await {
-            Some(Ok(())) => self.enter(TaskState::Shutdown, "shutdown").await,
+            Some(Ok(())) => self.transition(TaskState::Shutdown, "shutdown").await,
             Some(Err(error)) => self.fail(error.to_string()).await,
             None => {}
         }
@@ -252,7 +263,7 @@ impl TaskActor {
     where
         F: Future<Output = Result<T, StepError>>,
     {
-        for _ in 0..RETRIES_MAX {
+        for _ in 0..MAX_RETRIES {
             match self.unless_interrupted(step()).await? {
                 Err(StepError::Temporary(reason)) => {
                     self.set_message(&reason).await;
@@ -278,12 +289,12 @@ impl TaskActor {
                         self.set_message(&message).await;
                     }
                 }
-                changed = self.orders.changed() => {
-                    let removed = changed.is_err() || self.read_order();
-                    let ends = removed || self.task.desired_state() >= TaskState::Shutdown;
-                    if ends || self.has_other_networks() {
+                changed = self.commands.changed() => {
+                    let removed = changed.is_err() || self.read_command();
+                    let is_stopping = removed || self.task.desired_state() >= TaskState::Shutdown;
+                    if is_stopping || self.networks_changed() {
                         // The main loop must see the order too.
-                        self.orders.mark_changed();
+                        self.commands.mark_changed();
                         return None;
                     }
                 }
@@ -300,12 +311,12 @@ impl TaskActor {
     }
 
     async fn fail(&mut self, error: String) {
-        let state = failure_of(self.status.state());
+        let state = failure_state(self.status.state());
         self.status.err = error.clone();
-        self.enter(state, &error).await;
+        self.transition(state, &error).await;
     }
 
-    async fn enter(&mut self, state: TaskState, message: &str) {
+    async fn transition(&mut self, state: TaskState, message: &str) {
         if state <= self.status.state() {
             return;
         }
@@ -343,11 +354,11 @@ async fn attach(
     networks: Option<Vec<NetworkAttachment>>,
 ) -> Result<(), StepError> {
     let Some(networks) = networks else { return std::future::pending().await };
-    let done = controller.connect(&networks).await;
-    if done.is_err() {
+    let result = controller.connect(&networks).await;
+    if result.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    done
+    result
 }
 
 #[cfg(test)]

@@ -12,21 +12,21 @@ use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignments;
 use crate::tasks::controller::Executor;
-use crate::tasks::ledger::Ledger;
-use crate::tasks::report::Reports;
-use crate::tasks::task::{Order, TaskActor};
+use crate::tasks::report::StatusQueue;
+use crate::tasks::store::TaskStore;
+use crate::tasks::task::{TaskActor, TaskCommand};
 
 /// The task actors of this node.
 pub struct Worker {
     executor: Arc<dyn Executor>,
-    reports: Reports,
-    orders: HashMap<String, watch::Sender<Order>>,
-    actors: JoinSet<Ended>,
+    reports: StatusQueue,
+    commands: HashMap<String, watch::Sender<TaskCommand>>,
+    actors: JoinSet<ActorExit>,
     cancel: CancellationToken,
 }
 
 /// An actor that has ended.
-struct Ended {
+struct ActorExit {
     task_id: String,
     /// Whether its task was removed. Else the daemon stops.
     removed: bool,
@@ -36,13 +36,13 @@ impl Worker {
     /// Starts actors for the tasks in `ledger`.
     pub fn restore(
         executor: Arc<dyn Executor>,
-        ledger: &Ledger,
-        reports: Reports,
+        store: &TaskStore,
+        reports: StatusQueue,
         cancel: CancellationToken,
     ) -> io::Result<Self> {
-        let tasks = ledger.tasks()?;
+        let tasks = store.tasks()?;
         let mut worker =
-            Self { executor, reports, orders: HashMap::new(), actors: JoinSet::new(), cancel };
+            Self { executor, reports, commands: HashMap::new(), actors: JoinSet::new(), cancel };
         for task in tasks {
             // The managers may not have got the last status.
             worker.reports.put(&task, task.status.clone().unwrap_or_default());
@@ -61,7 +61,7 @@ impl Worker {
             tokio::select! {
                 () = self.cancel.cancelled() => break,
                 changed = assignments.changed() => if changed.is_err() { break },
-                Some(ended) = self.actors.join_next() => self.note_end(ended),
+                Some(result) = self.actors.join_next() => self.handle_actor_exit(result),
             }
         }
         while self.actors.join_next().await.is_some() {}
@@ -69,17 +69,17 @@ impl Worker {
 
     fn sync(&mut self, set: &Assignments) {
         for task in set.tasks.values() {
-            match self.orders.get(&task.id) {
-                Some(orders) => {
-                    orders.send_if_modified(|order| update(order, task));
+            match self.commands.get(&task.id) {
+                Some(commands) => {
+                    commands.send_if_modified(|command| update(command, task));
                 }
                 None => self.spawn(Task::clone(task)),
             }
         }
-        for (id, orders) in &self.orders {
+        for (id, commands) in &self.commands {
             if !set.tasks.contains_key(id) {
-                orders.send_if_modified(|order| {
-                    !matches!(std::mem::replace(order, Order::Remove), Order::Remove)
+                commands.send_if_modified(|command| {
+                    !matches!(std::mem::replace(command, TaskCommand::Remove), TaskCommand::Remove)
                 });
             }
         }
@@ -87,8 +87,8 @@ impl Worker {
 
     fn spawn(&mut self, task: Task) {
         let id = task.id.clone();
-        let (orders, receiver) = watch::channel(Order::Run(Box::new(task.clone())));
-        self.orders.insert(id.clone(), orders);
+        let (commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
+        self.commands.insert(id.clone(), commands);
         let actor = TaskActor::new(
             task.clone(),
             self.executor.controller(&task),
@@ -96,15 +96,15 @@ impl Worker {
             self.reports.clone(),
             self.cancel.child_token(),
         );
-        self.actors.spawn(async move { Ended { task_id: id, removed: actor.run().await } });
+        self.actors.spawn(async move { ActorExit { task_id: id, removed: actor.run().await } });
     }
 
-    fn note_end(&mut self, ended: Result<Ended, tokio::task::JoinError>) {
-        match ended {
-            Ok(Ended { task_id, removed }) => {
-                self.orders.remove(&task_id);
+    fn handle_actor_exit(&mut self, result: Result<ActorExit, tokio::task::JoinError>) {
+        match result {
+            Ok(ActorExit { task_id, removed }) => {
+                self.commands.remove(&task_id);
                 if removed {
-                    self.reports.forget(&task_id);
+                    self.reports.remove(&task_id);
                 }
             }
             // An actor that panicked leaves its task in an unknown state: the daemon must end too.
@@ -114,17 +114,18 @@ impl Worker {
 }
 
 /// Replaces the order if the task differs in anything that an actor follows. Returns whether it did.
-fn update(order: &mut Order, task: &Task) -> bool {
-    match order {
-        Order::Run(known)
-            if (known.desired_state, &known.networks) == (task.desired_state, &task.networks) =>
+fn update(command: &mut TaskCommand, task: &Task) -> bool {
+    match command {
+        TaskCommand::Run(current)
+            if (current.desired_state, &current.networks)
+                == (task.desired_state, &task.networks) =>
         {
             false
         }
-        Order::Run(known) => {
-            **known = task.clone();
+        TaskCommand::Run(current) => {
+            **current = task.clone();
             true
         }
-        Order::Remove => false,
+        TaskCommand::Remove => false,
     }
 }

@@ -3,17 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use swarm_engine::traffic_of;
-use swarm_room::Room;
+use swarm_disk::DiskSpace;
+use swarm_engine::read_traffic;
 
 /// The kernel counts CPU time in hundredths of a second.
 const TICK_MS: u64 = 10;
 /// Places in the line of all CPUs, of time in which they worked for this host: for users, nice ones and the kernel, and for
 /// interrupts. The others are idle, or the CPU had been given to another virtual machine.
-const BUSY: [usize; 5] = [0, 1, 2, 5, 6];
+const BUSY_FIELDS: [usize; 5] = [0, 1, 2, 5, 6];
 /// Beginnings of names of interfaces that lead to containers of this host. What comes through them has come in before, or never
 /// leaves the host.
-const INNER: [&str; 8] = ["lo", "su", "veth", "docker", "br-", "virbr", "vx", "cni"];
+const INTERNAL_PREFIXES: [&str; 8] = ["lo", "su", "veth", "docker", "br-", "virbr", "vx", "cni"];
 
 /// What a host has used so far, or uses now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,48 +34,48 @@ pub struct HostUsage {
 
 impl HostUsage {
     /// Looks at the host, and at the disk that `folder` is on. Blocks.
-    pub fn read(folder: &Path) -> Self {
+    pub fn read(dir: &Path) -> Self {
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
         let meminfo = text("/proc/meminfo");
-        let memory_total = amount(&meminfo, "MemTotal:");
-        let room = Room::of(folder).ok();
-        let disk_total = room.as_ref().map_or(0, |room| room.total);
+        let memory_total = meminfo_bytes(&meminfo, "MemTotal:");
+        let space = DiskSpace::measure(dir).ok();
+        let disk_total = space.as_ref().map_or(0, |space| space.total);
         // The first thread is in the host's network, whatever others are in.
-        let interfaces = traffic_of(std::process::id().cast_signed());
-        let outer = interfaces.iter().filter(|(name, _)| is_outer(name));
-        let (received, sent) = outer.fold((0, 0), |(received, sent), (_, traffic)| {
+        let interfaces = read_traffic(std::process::id().cast_signed());
+        let external = interfaces.iter().filter(|(name, _)| is_external(name));
+        let (received, sent) = external.fold((0, 0), |(received, sent), (_, traffic)| {
             (received + traffic.received.bytes, sent + traffic.sent.bytes)
         });
         Self {
-            cpu: busy(&text("/proc/stat")),
-            memory: memory_total.saturating_sub(amount(&meminfo, "MemAvailable:")),
+            cpu: parse_busy_time(&text("/proc/stat")),
+            memory: memory_total.saturating_sub(meminfo_bytes(&meminfo, "MemAvailable:")),
             memory_total,
             received,
             sent,
-            disk: disk_total.saturating_sub(room.map_or(0, |room| room.free)),
+            disk: disk_total.saturating_sub(space.map_or(0, |space| space.free)),
             disk_total,
         }
     }
 }
 
 /// `cpu  10 0 20 1000 …` is the first line.
-fn busy(stat: &str) -> Duration {
+fn parse_busy_time(stat: &str) -> Duration {
     let line = stat.lines().next().unwrap_or_default();
     let ticks: Vec<u64> =
         line.split_whitespace().skip(1).map(|ticks| ticks.parse().unwrap_or(0)).collect();
-    let busy: u64 = BUSY.iter().filter_map(|place| ticks.get(*place)).sum();
+    let busy: u64 = BUSY_FIELDS.iter().filter_map(|index| ticks.get(*index)).sum();
     Duration::from_millis(busy.saturating_mul(TICK_MS))
 }
 
 /// `MemTotal:  1024 kB` in bytes.
-fn amount(meminfo: &str, name: &str) -> u64 {
+fn meminfo_bytes(meminfo: &str, name: &str) -> u64 {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(name));
     let number = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
     number.unwrap_or(0) << 10
 }
 
-fn is_outer(interface: &str) -> bool {
-    !INNER.iter().any(|inner| interface.starts_with(inner))
+fn is_external(interface: &str) -> bool {
+    !INTERNAL_PREFIXES.iter().any(|prefix| interface.starts_with(prefix))
 }
 
 #[cfg(test)]
@@ -83,20 +83,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_busy_while_it_neither_idles_nor_waits() {
-        assert_eq!(busy("cpu  100 0 50 9000 70 30 20 8 5 0\ncpu0 1 1\n"), Duration::from_secs(2));
-        assert_eq!(busy(""), Duration::ZERO);
+    fn busy_time_excludes_idle_and_iowait() {
+        assert_eq!(
+            parse_busy_time("cpu  100 0 50 9000 70 30 20 8 5 0\ncpu0 1 1\n"),
+            Duration::from_secs(2)
+        );
+        assert_eq!(parse_busy_time(""), Duration::ZERO);
     }
 
     #[test]
-    fn traffic_between_containers_is_not_the_host_s() {
-        let outer = ["eth0", "enp3s0", "lo", "su0123", "veth1", "br-1", "wlan0"];
-        let outer: Vec<_> = outer.into_iter().filter(|name| is_outer(name)).collect();
-        assert_eq!(outer, ["eth0", "enp3s0", "wlan0"]);
+    fn excludes_container_interfaces() {
+        let external = ["eth0", "enp3s0", "lo", "su0123", "veth1", "br-1", "wlan0"];
+        let external: Vec<_> = external.into_iter().filter(|name| is_external(name)).collect();
+        assert_eq!(external, ["eth0", "enp3s0", "wlan0"]);
     }
 
     #[test]
-    fn this_host_uses_something_and_not_all() {
+    fn reads_plausible_host_usage() {
         let usage = HostUsage::read(Path::new("/proc/self"));
         assert!(usage.cpu > Duration::ZERO);
         assert!(usage.memory > 0 && usage.memory < usage.memory_total);

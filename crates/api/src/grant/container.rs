@@ -82,18 +82,18 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
     dns.iter().for_each(|DnsConfig { nameservers: _, search: _, options: _ }| {});
     healthcheck.iter().for_each(allow_healthcheck);
 
-    let mut host: Vec<String> = host_access.iter().filter_map(of_host_access).collect();
-    host.extend(mounts.iter().filter_map(of_mount));
-    host.extend(sysctls.keys().filter_map(|name| of_sysctl(name)));
+    let mut host: Vec<String> = host_access.iter().filter_map(describe_host_access).collect();
+    host.extend(mounts.iter().filter_map(restricted_mount));
+    host.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
     host.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
     host.extend(match container.userns() {
         // Capabilities and system calls apply only to the container's own namespaces.
         Userns::Private => None,
-        Userns::Default | Userns::Auto => of_confinement(cap_add, privileges.as_ref()),
+        Userns::Default | Userns::Auto => weakened_confinement(cap_add, privileges.as_ref()),
         Userns::Host => Some("the host's user namespace".into()),
     });
     let mut grants: Vec<Grant> = host.into_iter().map(Grant::HostAccess).collect();
-    grants.extend(ulimits.iter().filter_map(of_ulimit));
+    grants.extend(ulimits.iter().filter_map(ulimit_grant));
     grants.extend(match container.docker_socket() {
         DockerSocket::Default | DockerSocket::ReadOnly | DockerSocket::Off => None,
         DockerSocket::Full => Some(Grant::FullDockerSocket),
@@ -101,15 +101,17 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
     grants
 }
 
-fn of_host_access(access: &HostAccess) -> Option<String> {
+fn describe_host_access(access: &HostAccess) -> Option<String> {
     let HostAccess { privileged, devices, pid, ipc } = access;
     let needs_grant = *privileged || !devices.is_empty() || *pid || *ipc;
-    needs_grant.then(|| access.asked().collect::<Vec<_>>().join(", "))
+    needs_grant.then(|| access.enabled_options().collect::<Vec<_>>().join(", "))
 }
 
 /// Returns the setting that weakens the confinement of a container that may run in the host's user namespace.
-fn of_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> Option<String> {
-    let is_extra = |name: &&String| !DEFAULT_CAPABILITIES.contains(&userns::bare(name).as_str());
+fn weakened_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> Option<String> {
+    let is_extra = |name: &&String| {
+        !DEFAULT_CAPABILITIES.contains(&userns::normalize_capability(name).as_str())
+    };
     if let Some(capability) = cap_add.iter().find(is_extra) {
         return Some(format!("capability {capability} without --userns private"));
     }
@@ -124,7 +126,7 @@ fn of_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> Option
         .then(|| "a seccomp or AppArmor profile without --userns private".into())
 }
 
-fn of_mount(mount: &Mount) -> Option<String> {
+fn restricted_mount(mount: &Mount) -> Option<String> {
     let Mount {
         r#type: _,
         // The managers check that the stack owns the volume.
@@ -166,12 +168,12 @@ fn is_plain_or_tmpfs(options: &BTreeMap<String, String>) -> bool {
     options.is_empty() || (is_tmpfs && options.iter().all(is_allowed))
 }
 
-fn of_sysctl(name: &str) -> Option<String> {
+fn restricted_sysctl(name: &str) -> Option<String> {
     let is_namespaced = NAMESPACED_SYSCTLS.iter().any(|prefix| name.starts_with(prefix));
     (!is_namespaced || name.contains('/')).then(|| format!("sysctl {name}"))
 }
 
-fn of_ulimit(limit: &Ulimit) -> Option<Grant> {
+fn ulimit_grant(limit: &Ulimit) -> Option<Grant> {
     let Ulimit { name, soft, hard } = limit;
     match name.to_ascii_lowercase().as_str() {
         "as" | "core" | "cpu" | "data" | "fsize" | "locks" | "nofile" | "nproc" | "rss"

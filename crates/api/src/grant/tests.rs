@@ -35,7 +35,7 @@ fn only_listed_tmpfs_volume_options_are_allowed() {
 }
 
 #[test]
-fn weaker_confinement_is_host_access_outside_a_private_user_namespace() {
+fn weakened_confinement_requires_private_userns() {
     let edits: [Edit; 2] = [
         |c| c.cap_add = vec!["SYS_ADMIN".into()],
         |c| {

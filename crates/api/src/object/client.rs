@@ -5,7 +5,7 @@ use crate::stack;
 
 impl ClientRole {
     /// The role as users write it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
             Self::Operator => "operator",
@@ -29,11 +29,12 @@ impl ApiClient {
     /// Whether it may change the object with these annotations. System objects are admin-only.
     pub fn may_change_object(&self, annotations: Option<&Annotations>) -> bool {
         let is_system = stack::is_system(annotations.map(|annotations| &annotations.labels));
-        self.may_change(stack::of(annotations)) && (!is_system || self.role() == ClientRole::Admin)
+        self.may_change(stack::namespace(annotations))
+            && (!is_system || self.role() == ClientRole::Admin)
     }
 
     /// What it may change, in words.
-    pub fn reach(&self) -> String {
+    pub fn describe_permissions(&self) -> String {
         match (self.role(), self.stacks.as_slice()) {
             (ClientRole::Viewer, _) => "only look".to_owned(),
             (_, []) => "change the services of all stacks".to_owned(),
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operator_changes_the_stacks_that_he_was_given_or_all() {
+    fn operator_is_limited_to_assigned_stacks() {
         let may = |role: ClientRole, stacks: &[&str], stack: &str| {
             let stacks = stacks.iter().map(|stack| (*stack).to_owned()).collect();
             ApiClient { role: role.into(), stacks, ..ApiClient::default() }.may_change(stack)

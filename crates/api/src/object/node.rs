@@ -2,15 +2,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::generated::disk_room::Level;
-use crate::generated::{DiskRoom, Node, NodeAvailability, NodeRole, NodeState, Protocol};
+use crate::generated::disk_pressure::Level;
+use crate::generated::{DiskPressure, Node, NodeAvailability, NodeRole, NodeState, Protocol};
 
 impl Node {
     /// The ports that programs of its host have, as far as it has told.
-    pub fn program_ports(&self, protocol: Protocol) -> &[u32] {
+    pub fn host_process_ports(&self, protocol: Protocol) -> &[u32] {
         match (&self.description, protocol) {
-            (Some(told), Protocol::Tcp) => &told.host_ports,
-            (Some(told), Protocol::Udp) => &told.host_udp_ports,
+            (Some(description), Protocol::Tcp) => &description.host_ports,
+            (Some(description), Protocol::Udp) => &description.host_udp_ports,
             _ => &[],
         }
     }
@@ -24,19 +24,19 @@ impl Node {
     }
 
     /// Whether another node had the same hostname first, so that the name means that node.
-    pub fn is_hostname_taken(&self) -> bool {
-        self.status.as_ref().is_some_and(|status| status.hostname_taken)
+    pub fn has_hostname_conflict(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.hostname_conflict)
     }
 
     /// Whether the node reports a different hostname than the one it joined with.
     pub fn is_renamed(&self) -> bool {
-        !self.joined_as.is_empty() && !self.joined_as.eq_ignore_ascii_case(self.hostname())
+        !self.join_hostname.is_empty() && !self.join_hostname.eq_ignore_ascii_case(self.hostname())
     }
 
     /// Returns the hostname if others may rely on it: the node joined with it, and no other node had it first. A node can
     /// report any hostname later.
     pub fn verified_hostname(&self) -> Option<&str> {
-        (!self.is_renamed() && !self.is_hostname_taken()).then(|| self.hostname())
+        (!self.is_renamed() && !self.has_hostname_conflict()).then(|| self.hostname())
     }
 
     /// Returns a name that the node cannot use to impersonate anything: its verified hostname, or else its ID. Managers are
@@ -79,15 +79,15 @@ impl Node {
     }
 
     /// Whether this is one of the addresses that it reported.
-    pub fn is_at(&self, ip: IpAddr) -> bool {
-        self.description.as_ref().is_some_and(|described| {
-            let listens = described.listen_addr.parse::<SocketAddr>().map(|addr| addr.ip());
-            listens == Ok(ip) || described.data_path_addr.parse::<IpAddr>() == Ok(ip)
+    pub fn has_address(&self, ip: IpAddr) -> bool {
+        self.description.as_ref().is_some_and(|description| {
+            let listen_ip = description.listen_addr.parse::<SocketAddr>().map(|addr| addr.ip());
+            listen_ip == Ok(ip) || description.data_path_addr.parse::<IpAddr>() == Ok(ip)
         })
     }
 
     /// The disk that is too full for new tasks or images, if there is one.
-    pub fn full_disk(&self) -> Option<&DiskRoom> {
+    pub fn full_disk(&self) -> Option<&DiskPressure> {
         let disk = self.status.as_ref()?.disk.as_ref()?;
         (disk.level() == Level::Full).then_some(disk)
     }
@@ -99,7 +99,7 @@ mod tests {
     use crate::generated::NodeStatus;
 
     #[test]
-    fn a_node_that_never_registered_is_neither_down_nor_ready() {
+    fn unregistered_node_is_neither_down_nor_ready() {
         let mut node = Node::default();
         assert!(!node.is_down() && !node.is_ready());
         node.status =

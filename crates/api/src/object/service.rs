@@ -5,13 +5,13 @@ use crate::generated::{
     ContainerSpec, JobRun, NetworkAttachmentConfig, PortConfig, ReplicatedMode, Schedule, Service,
     ServiceSpec, TaskSpec, UpdateConfig, UpdateState,
 };
-use crate::object::{Stored, name_of};
+use crate::object::{Stored, annotation_name};
 use crate::port;
 
 impl ServiceSpec {
     /// The service's name; empty if it has none yet.
     pub fn name(&self) -> &str {
-        name_of(self.annotations.as_ref())
+        annotation_name(self.annotations.as_ref())
     }
 
     /// The mode; one replica where none is given.
@@ -111,13 +111,13 @@ impl Service {
 
     /// The ports that other services cannot use: those in its spec, and those that were allocated for it. Ports that it had
     /// before and no longer asks for are free.
-    pub fn held_ports(&self) -> impl Iterator<Item = &PortConfig> {
+    pub fn reserved_ports(&self) -> impl Iterator<Item = &PortConfig> {
         let allocated = self.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-        let is_chosen = move |port: &&PortConfig| {
-            let mut open = self.ports().iter().filter(|asked| asked.published == 0);
-            open.any(|asked| port::is_allocated_for(port, asked))
+        let is_requested = move |port: &&PortConfig| {
+            let mut dynamic = self.ports().iter().filter(|requested| requested.published == 0);
+            dynamic.any(|requested| port::is_allocated_for(port, requested))
         };
-        self.ports().iter().chain(allocated.filter(is_chosen))
+        self.ports().iter().chain(allocated.filter(is_requested))
     }
 
     /// Whether it publishes a port on every node.
@@ -131,7 +131,7 @@ impl Service {
     }
 
     /// The newest run of a job, which is the present one if the job has no schedule.
-    pub fn newest_run(&self) -> Option<&JobRun> {
+    pub fn latest_run(&self) -> Option<&JobRun> {
         self.job_status.as_ref()?.runs.last()
     }
 
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_without_a_mode_has_one_replica() {
+    fn mode_defaults_to_one_replica() {
         let plain = service(ServiceSpec::default());
         assert_eq!((plain.replicas(), plain.mode_name()), (Some(1), "replicated"));
         let mode = Some(Mode::GlobalJob(GlobalJobMode {}));
@@ -180,18 +180,18 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_not_asked_for_any_more_is_free() {
+    fn port_removed_from_spec_is_not_reserved() {
         let port = |target, published| PortConfig { target, published, ..PortConfig::default() };
         let endpoint = EndpointSpec { ports: vec![port(80, 0)], ..EndpointSpec::default() };
         let mut web = service(ServiceSpec { endpoint: Some(endpoint), ..ServiceSpec::default() });
         let ports = vec![port(80, 30000), port(90, 30001)];
         web.endpoint = Some(Endpoint { ports, ..Endpoint::default() });
-        let held: Vec<u32> = web.held_ports().map(|port| port.published).collect();
-        assert_eq!(held, [0, 30000]);
+        let reserved: Vec<u32> = web.reserved_ports().map(|port| port.published).collect();
+        assert_eq!(reserved, [0, 30000]);
     }
 
     #[test]
-    fn a_paused_update_is_not_over() {
+    fn paused_update_is_still_in_progress() {
         let status = |state: UpdateState| {
             let status = UpdateStatus { state: state.into(), ..UpdateStatus::default() };
             Service { update_status: Some(status), ..Service::default() }

@@ -1,8 +1,8 @@
 //! Questions about tasks.
 
 use crate::generated::{ContainerSpec, Task, TaskState, TaskStatus};
-use crate::object::name_of;
-use crate::text;
+use crate::object::annotation_name;
+use crate::sanitize;
 
 impl Task {
     /// State as the agent reports it, or the manager before assignment.
@@ -11,7 +11,7 @@ impl Task {
     }
 
     /// Whether its desired state is to run, or to complete.
-    pub fn is_wanted(&self) -> bool {
+    pub fn should_run(&self) -> bool {
         self.desired_state() < TaskState::Shutdown
     }
 
@@ -37,7 +37,7 @@ impl Task {
 
     /// The name that its service had when the task was made.
     pub fn service_name(&self) -> &str {
-        name_of(self.service_annotations.as_ref())
+        annotation_name(self.service_annotations.as_ref())
     }
 
     /// `service.slot`, or `service.nodeid` for a global service: what tables show.
@@ -58,9 +58,9 @@ impl Task {
 impl TaskStatus {
     /// Shortens the messages in it. Their text may come from an image, a container or a registry, and every manager stores
     /// them for every task.
-    pub fn shorten(&mut self) {
-        text::shorten(&mut self.message, text::MESSAGE_MAX);
-        text::shorten(&mut self.err, text::MESSAGE_MAX);
+    pub fn truncate_messages(&mut self) {
+        sanitize::truncate_middle(&mut self.message, sanitize::MAX_MESSAGE_LEN);
+        sanitize::truncate_middle(&mut self.err, sanitize::MAX_MESSAGE_LEN);
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use crate::generated::Annotations;
 
     #[test]
-    fn a_task_is_named_by_service_and_slot_or_node() {
+    fn name_includes_slot_or_node_id() {
         let annotations = Annotations { name: "web".into(), ..Annotations::default() };
         let mut task = Task { id: "t1".into(), slot: 3, node_id: "n1".into(), ..Task::default() };
         task.service_annotations = Some(annotations);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn task_states_compare_in_the_order_of_life() {
+    fn task_states_are_ordered_by_lifecycle() {
         assert!(TaskState::Assigned < TaskState::Accepted);
         assert!(TaskState::Running < TaskState::Complete);
     }

@@ -4,11 +4,11 @@ use super::*;
 use crate::rpc;
 
 /// Words in the names of fields that may hold what must not be shown.
-const SUSPICIOUS: [&str; 7] =
+const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
 /// Fields that sound like secrets and are none: ids, addresses, names, public certificates, what users' programs print.
-const HARMLESS: [&str; 12] = [
+const NON_SECRET_FIELDS: [&str; 12] = [
     "BlobChunk.data",
     "InitRequest.data_path_addr",
     "JoinRequest.data_path_addr",
@@ -24,26 +24,26 @@ const HARMLESS: [&str; 12] = [
     "GetSecretRequest.secret",
 ];
 
-const MARK: &str = "hunter2-hunter2";
+const SENTINEL: &str = "hunter2-hunter2";
 
 /// The `Debug` outputs of messages that hold [`MARK`] where their secrets are, and the names of those fields.
-macro_rules! held {
+macro_rules! debug_outputs {
     ($($message:ident.$field:ident),* $(,)?) => {
         [$((
             concat!(stringify!($message), ".", stringify!($field)),
-            format!("{0:?}{0:#?}", $message { $field: MARK.into(), ..$message::default() }),
+            format!("{0:?}{0:#?}", $message { $field: SENTINEL.into(), ..$message::default() }),
         )),*]
     };
 }
 
 #[expect(clippy::needless_update, reason = "some of the messages hold nothing else")]
-fn held() -> Vec<(&'static str, String)> {
-    held![
+fn redacted_fields() -> Vec<(&'static str, String)> {
+    debug_outputs![
         SecretSpec.data,
         SecretAssignment.data,
         ConfigSpec.data,
         ConfigAssignment.data,
-        EngineBytes.data,
+        EngineChunk.data,
         RootCa.key_pem,
         RootRotation.key_pem,
         RotateRootCaRequest.key_pem,
@@ -64,30 +64,36 @@ fn held() -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn debug_output_never_shows_a_secret() {
-    let bytes = format!("{:?}", MARK.as_bytes());
+fn debug_output_omits_secrets() {
+    let bytes = format!("{:?}", SENTINEL.as_bytes());
     let numbers = bytes.trim_matches(['[', ']']);
-    for (field, shown) in held() {
-        let all = shown.replace(['\n', ' '], "");
-        let hidden = !all.contains(MARK) && !all.contains(&numbers.replace(' ', ""));
-        assert!(hidden, "{field}: {shown}");
+    for (field, output) in redacted_fields() {
+        let compact = output.replace(['\n', ' '], "");
+        let is_redacted =
+            !compact.contains(SENTINEL) && !compact.contains(&numbers.replace(' ', ""));
+        assert!(is_redacted, "{field}: {output}");
     }
 }
 
 #[test]
-fn every_field_that_sounds_like_a_secret_is_hidden_or_known_to_be_harmless() {
+fn sensitive_fields_are_redacted_or_allow_listed() {
     use prost_types::field_descriptor_proto::Type;
-    let known: BTreeSet<&str> = held().iter().map(|(name, _)| *name).chain(HARMLESS).collect();
-    let mut unknown = Vec::new();
+    let classified: BTreeSet<&str> =
+        redacted_fields().iter().map(|(name, _)| *name).chain(NON_SECRET_FIELDS).collect();
+    let mut unclassified = Vec::new();
     for message in rpc::messages() {
         for field in &message.field {
-            let holds = matches!(field.r#type(), Type::String | Type::Bytes);
+            let is_data = matches!(field.r#type(), Type::String | Type::Bytes);
             let name = format!("{}.{}", message.name(), field.name());
-            let sounds = SUSPICIOUS.iter().any(|word| field.name().contains(word));
-            if holds && sounds && !known.contains(name.as_str()) {
-                unknown.push(name);
+            let is_sensitive =
+                SENSITIVE_KEYWORDS.iter().any(|keyword| field.name().contains(keyword));
+            if is_data && is_sensitive && !classified.contains(name.as_str()) {
+                unclassified.push(name);
             }
         }
     }
-    assert!(unknown.is_empty(), "hide these in `redact`, or name them harmless: {unknown:?}");
+    assert!(
+        unclassified.is_empty(),
+        "hide these in `redact`, or name them harmless: {unclassified:?}"
+    );
 }

@@ -1,7 +1,7 @@
 //! Parses a template. Names are checked here, so a template that parses can always be filled in.
 
 use super::TemplateError;
-use super::syntax::{Expression, FIELDS, Function, Piece, Template};
+use super::syntax::{Expression, FIELDS, Function, Segment, Template};
 
 /// Deepest nesting of conditions and parentheses, which bounds the recursion.
 const MAX_DEPTH: usize = 32;
@@ -10,12 +10,12 @@ const MAX_ACTION_TOKENS: usize = 256;
 /// Maximum tokens in one template, which limits the size of its syntax tree.
 const MAX_TOKENS: usize = 50_000;
 /// Characters of a placeholder that a message shows.
-const SHOWN: usize = 80;
+const MAX_EXCERPT_LEN: usize = 80;
 
 /// An `{{if}}` whose `{{end}}` has not come yet: its finished branches, and the condition of the present one.
-struct Open {
-    outer: Vec<Piece>,
-    branches: Vec<(Option<Expression>, Vec<Piece>)>,
+struct OpenConditional {
+    outer: Vec<Segment>,
+    branches: Vec<(Option<Expression>, Vec<Segment>)>,
     condition: Option<Expression>,
 }
 
@@ -34,31 +34,31 @@ struct Parser {
     /// Tokens parsed so far. Each placeholder counts as one more.
     tokens: usize,
     is_file: bool,
-    pieces: Vec<Piece>,
-    open: Vec<Open>,
+    segments: Vec<Segment>,
+    open: Vec<OpenConditional>,
 }
 
 impl Parser {
     fn parse(mut self, text: &str) -> Result<Template, TemplateError> {
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("{{") {
-            let end = end_of(after).ok_or(TemplateError::Unclosed)?;
-            let (inside, following) = (&after[..end], &after[end + 2..]);
-            let (trims_before, inside) = match inside.strip_prefix('-') {
+            let end = find_action_end(after).ok_or(TemplateError::Unclosed)?;
+            let (action, remainder) = (&after[..end], &after[end + 2..]);
+            let (trims_before, action) = match action.strip_prefix('-') {
                 Some(rest) if rest.starts_with(char::is_whitespace) => (true, rest),
-                _ => (false, inside),
+                _ => (false, action),
             };
-            let (trims_after, inside) = match inside.strip_suffix('-') {
+            let (trims_after, action) = match action.strip_suffix('-') {
                 Some(rest) if rest.ends_with(char::is_whitespace) => (true, rest),
-                _ => (false, inside),
+                _ => (false, action),
             };
             self.text(if trims_before { before.trim_end() } else { before });
-            self.action(inside.trim())?;
-            rest = if trims_after { following.trim_start() } else { following };
+            self.action(action.trim())?;
+            rest = if trims_after { remainder.trim_start() } else { remainder };
         }
         self.text(rest);
         if self.open.is_empty() {
-            Ok(Template { pieces: self.pieces })
+            Ok(Template { segments: self.segments })
         } else {
             Err(TemplateError::Unbalanced("an {{if}} has no {{end}}"))
         }
@@ -66,51 +66,53 @@ impl Parser {
 
     fn text(&mut self, text: &str) {
         if !text.is_empty() {
-            self.pieces.push(Piece::Text(text.to_owned()));
+            self.segments.push(Segment::Text(text.to_owned()));
         }
     }
 
-    fn action(&mut self, inside: &str) -> Result<(), TemplateError> {
+    fn action(&mut self, action: &str) -> Result<(), TemplateError> {
         self.count(1)?;
-        if inside.starts_with("/*") && inside.ends_with("*/") {
+        if action.starts_with("/*") && action.ends_with("*/") {
             return Ok(());
         }
-        let (word, rest) = inside.split_once(char::is_whitespace).unwrap_or((inside, ""));
-        match word {
+        let (keyword, rest) = action.split_once(char::is_whitespace).unwrap_or((action, ""));
+        match keyword {
             "if" => {
                 if self.open.len() >= MAX_DEPTH {
                     return Err(TemplateError::Unbalanced("too many {{if}} within each other"));
                 }
-                let condition = Some(self.expression(rest, inside)?);
-                let outer = std::mem::take(&mut self.pieces);
-                self.open.push(Open { outer, branches: Vec::new(), condition });
+                let condition = Some(self.expression(rest, action)?);
+                let outer = std::mem::take(&mut self.segments);
+                self.open.push(OpenConditional { outer, branches: Vec::new(), condition });
             }
             "else" => {
                 let condition = match rest.trim() {
                     "" => None,
                     rest => match rest.strip_prefix("if ") {
-                        Some(condition) => Some(self.expression(condition, inside)?),
-                        None => return Err(TemplateError::NotBuilt(shown(inside))),
+                        Some(condition) => Some(self.expression(condition, action)?),
+                        None => return Err(TemplateError::Unsupported(excerpt(action))),
                     },
                 };
-                let pieces = std::mem::take(&mut self.pieces);
-                let open = self.open.last_mut().ok_or(NO_IF)?;
+                let segments = std::mem::take(&mut self.segments);
+                let open = self.open.last_mut().ok_or(UNMATCHED_END)?;
                 let finished = std::mem::replace(&mut open.condition, condition);
-                open.branches.push((finished, pieces));
+                open.branches.push((finished, segments));
             }
             "end" => {
-                let mut open = self.open.pop().ok_or(NO_IF)?;
-                let pieces = std::mem::replace(&mut self.pieces, open.outer);
-                open.branches.push((open.condition, pieces));
-                self.pieces.push(Piece::Choice(open.branches));
+                let mut open = self.open.pop().ok_or(UNMATCHED_END)?;
+                let segments = std::mem::replace(&mut self.segments, open.outer);
+                open.branches.push((open.condition, segments));
+                self.segments.push(Segment::Conditional(open.branches));
             }
             "range" | "with" | "define" | "template" | "block" | "break" | "continue" => {
-                return Err(TemplateError::NotBuilt(shown(inside)));
+                return Err(TemplateError::Unsupported(excerpt(action)));
             }
-            _ if word.starts_with('$') => return Err(TemplateError::NotBuilt(shown(inside))),
+            _ if keyword.starts_with('$') => {
+                return Err(TemplateError::Unsupported(excerpt(action)));
+            }
             _ => {
-                let value = self.expression(inside, inside)?;
-                self.pieces.push(Piece::Value(value));
+                let value = self.expression(action, action)?;
+                self.segments.push(Segment::Value(value));
             }
         }
         Ok(())
@@ -118,63 +120,65 @@ impl Parser {
 
     fn count(&mut self, tokens: usize) -> Result<(), TemplateError> {
         self.tokens += tokens;
-        let (what, max) = if tokens > MAX_ACTION_TOKENS {
+        let (scope, max) = if tokens > MAX_ACTION_TOKENS {
             ("a placeholder", MAX_ACTION_TOKENS)
         } else if self.tokens > MAX_TOKENS {
             ("a template", MAX_TOKENS)
         } else {
             return Ok(());
         };
-        Err(TemplateError::TooComplex { what, max })
+        Err(TemplateError::TooComplex { scope, max })
     }
 
     /// `whole` is the placeholder that a message shows.
-    fn expression(&mut self, text: &str, whole: &str) -> Result<Expression, TemplateError> {
-        let unknown = || TemplateError::Unknown(shown(whole));
-        let tokens = tokens(text).ok_or_else(unknown)?;
+    fn expression(&mut self, text: &str, action: &str) -> Result<Expression, TemplateError> {
+        let unknown = || TemplateError::Unknown(excerpt(action));
+        let tokens = tokenize(text).ok_or_else(unknown)?;
         self.count(tokens.len())?;
-        let mut reader = Reader { tokens: tokens.into_iter().peekable(), is_file: self.is_file };
-        let expression = reader.pipeline(0).ok_or_else(unknown)?;
-        match reader.tokens.next() {
+        let mut parser =
+            ExpressionParser { tokens: tokens.into_iter().peekable(), is_file: self.is_file };
+        let expression = parser.pipeline(0).ok_or_else(unknown)?;
+        match parser.tokens.next() {
             None => Ok(expression),
             Some(_) => Err(unknown()),
         }
     }
 }
 
-const NO_IF: TemplateError = TemplateError::Unbalanced("an {{else}} or {{end}} has no {{if}}");
+const UNMATCHED_END: TemplateError =
+    TemplateError::Unbalanced("an {{else}} or {{end}} has no {{if}}");
 
 /// Truncates a string for an error message.
-pub fn shown(inside: &str) -> String {
-    inside.lines().next().unwrap_or_default().chars().take(SHOWN).collect()
+pub fn excerpt(action: &str) -> String {
+    action.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_LEN).collect()
 }
 
 /// Position of the `}}` that closes a placeholder; quoted texts are skipped.
-fn end_of(text: &str) -> Option<usize> {
-    let mut at = 0;
-    while let Some(index) = text[at..].find(['"', '`', '}']) {
-        at += index;
-        match text.as_bytes()[at] {
-            b'}' if text[at..].starts_with("}}") => return Some(at),
-            b'}' => at += 1,
-            _ => at += quoted(&text[at..])?.1,
+fn find_action_end(text: &str) -> Option<usize> {
+    let mut pos = 0;
+    while let Some(index) = text[pos..].find(['"', '`', '}']) {
+        pos += index;
+        match text.as_bytes()[pos] {
+            b'}' if text[pos..].starts_with("}}") => return Some(pos),
+            b'}' => pos += 1,
+            _ => pos += parse_quoted(&text[pos..])?.1,
         }
     }
     None
 }
 
 /// The quoted text at the beginning of `text`, and the length of its quotation.
-fn quoted(text: &str) -> Option<(String, usize)> {
+fn parse_quoted(text: &str) -> Option<(String, usize)> {
     if let Some(raw) = text.strip_prefix('`') {
         let end = raw.find('`')?;
         return Some((raw[..end].to_owned(), end + 2));
     }
     let mut out = String::new();
-    let mut letters = text.char_indices().skip(1);
-    while let Some((index, letter)) = letters.next() {
-        match letter {
+    let mut chars = text.char_indices().skip(1);
+    while let Some((index, ch)) = chars.next() {
+        match ch {
             '"' => return Some((out, index + 1)),
-            '\\' => out.push(match letters.next()?.1 {
+            '\\' => out.push(match chars.next()?.1 {
                 'n' => '\n',
                 't' => '\t',
                 'r' => '\r',
@@ -188,32 +192,33 @@ fn quoted(text: &str) -> Option<(String, usize)> {
 
 enum Token {
     Text(String),
-    Word(String),
+    Ident(String),
     Open,
     Close,
     Pipe,
 }
 
 /// Splits a placeholder into tokens. Stops after the first token that exceeds [`MAX_ACTION_TOKENS`].
-fn tokens(text: &str) -> Option<Vec<Token>> {
+fn tokenize(text: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next().filter(|_| tokens.len() <= MAX_ACTION_TOKENS) {
         let length = match first {
             '"' | '`' => {
-                let (text, length) = quoted(rest)?;
+                let (text, length) = parse_quoted(rest)?;
                 tokens.push(Token::Text(text));
                 length
             }
             '(' | ')' | '|' => {
-                let mark = [('(', Token::Open), (')', Token::Close), ('|', Token::Pipe)];
-                tokens.extend(mark.into_iter().find(|(c, _)| *c == first).map(|(_, token)| token));
+                let symbols = [('(', Token::Open), (')', Token::Close), ('|', Token::Pipe)];
+                tokens
+                    .extend(symbols.into_iter().find(|(c, _)| *c == first).map(|(_, token)| token));
                 1
             }
             _ => {
-                let ends = |c: char| c.is_whitespace() || "()|\"`".contains(c);
-                let length = rest.find(ends).unwrap_or(rest.len());
-                tokens.push(Token::Word(rest[..length].to_owned()));
+                let is_delimiter = |c: char| c.is_whitespace() || "()|\"`".contains(c);
+                let length = rest.find(is_delimiter).unwrap_or(rest.len());
+                tokens.push(Token::Ident(rest[..length].to_owned()));
                 length
             }
         };
@@ -222,12 +227,12 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
     Some(tokens)
 }
 
-struct Reader {
+struct ExpressionParser {
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
     is_file: bool,
 }
 
-impl Reader {
+impl ExpressionParser {
     /// `a | b` is `b a`.
     fn pipeline(&mut self, depth: usize) -> Option<Expression> {
         let mut value = self.command(depth, None)?;
@@ -245,7 +250,7 @@ impl Reader {
     /// A value alone, or a function with its arguments; `last` is its last one.
     fn command(&mut self, depth: usize, last: Option<Expression>) -> Option<Expression> {
         let function = match self.tokens.peek()? {
-            Token::Word(word) => Function::parse(word, self.is_file),
+            Token::Ident(ident) => Function::parse(ident, self.is_file),
             _ => None,
         };
         let Some(function) = function else {
@@ -257,7 +262,7 @@ impl Reader {
             arguments.push(self.operand(depth)?);
         }
         arguments.extend(last);
-        function.takes(arguments.len()).then_some(Expression::Call(function, arguments))
+        function.accepts_arity(arguments.len()).then_some(Expression::Call(function, arguments))
     }
 
     fn operand(&mut self, depth: usize) -> Option<Expression> {
@@ -267,14 +272,14 @@ impl Reader {
                 let inner = self.pipeline(depth + 1)?;
                 matches!(self.tokens.next()?, Token::Close).then_some(inner)
             }
-            Token::Word(word) => {
-                if let Some(label) = word.strip_prefix(".Service.Labels.") {
+            Token::Ident(ident) => {
+                if let Some(label) = ident.strip_prefix(".Service.Labels.") {
                     return Some(Expression::Label(label.to_owned()));
                 }
-                if word.parse::<i64>().is_ok() {
-                    return Some(Expression::Text(word));
+                if ident.parse::<i64>().is_ok() {
+                    return Some(Expression::Text(ident));
                 }
-                FIELDS.into_iter().find(|field| *field == word).map(Expression::Field)
+                FIELDS.into_iter().find(|field| *field == ident).map(Expression::Field)
             }
             _ => None,
         }

@@ -5,16 +5,16 @@ use super::Source;
 /// A template, ready to be filled in.
 #[derive(Debug)]
 pub struct Template {
-    pub pieces: Vec<Piece>,
+    pub segments: Vec<Segment>,
 }
 
 /// A part of a template.
 #[derive(Debug)]
-pub enum Piece {
+pub enum Segment {
     Text(String),
     Value(Expression),
     /// The first branch whose condition holds.
-    Choice(Vec<(Option<Expression>, Vec<Piece>)>),
+    Conditional(Vec<(Option<Expression>, Vec<Segment>)>),
 }
 
 /// What a placeholder says.
@@ -32,12 +32,12 @@ pub enum Expression {
 
 impl Template {
     /// The text with an `x` for whatever is filled in.
-    pub fn outline(&self) -> String {
-        let shown = |piece: &Piece| match piece {
-            Piece::Text(text) | Piece::Value(Expression::Text(text)) => text.clone(),
-            Piece::Value(_) | Piece::Choice(_) => "x".to_owned(),
+    pub fn mask_placeholders(&self) -> String {
+        let mask = |segment: &Segment| match segment {
+            Segment::Text(text) | Segment::Value(Expression::Text(text)) => text.clone(),
+            Segment::Value(_) | Segment::Conditional(_) => "x".to_owned(),
         };
-        self.pieces.iter().map(shown).collect()
+        self.segments.iter().map(mask).collect()
     }
 }
 
@@ -60,11 +60,11 @@ pub const FIELDS: [&str; 10] = [
 pub enum Function {
     Index,
     Equal,
-    Unequal,
+    NotEqual,
     And,
     Or,
     Not,
-    LookUp(Source),
+    Lookup(Source),
 }
 
 impl Function {
@@ -73,24 +73,24 @@ impl Function {
         Some(match name {
             "index" => Self::Index,
             "eq" => Self::Equal,
-            "ne" => Self::Unequal,
+            "ne" => Self::NotEqual,
             "and" => Self::And,
             "or" => Self::Or,
             "not" => Self::Not,
-            "env" if is_file => Self::LookUp(Source::Env),
-            "secret" if is_file => Self::LookUp(Source::Secret),
-            "config" if is_file => Self::LookUp(Source::Config),
+            "env" if is_file => Self::Lookup(Source::Env),
+            "secret" if is_file => Self::Lookup(Source::Secret),
+            "config" if is_file => Self::Lookup(Source::Config),
             _ => return None,
         })
     }
 
     /// Whether it can have this number of arguments.
-    pub fn takes(self, arguments: usize) -> bool {
+    pub fn accepts_arity(self, arguments: usize) -> bool {
         match self {
-            Self::Index | Self::Unequal => arguments == 2,
+            Self::Index | Self::NotEqual => arguments == 2,
             Self::Equal => arguments >= 2,
             Self::And | Self::Or => arguments >= 1,
-            Self::Not | Self::LookUp(_) => arguments == 1,
+            Self::Not | Self::Lookup(_) => arguments == 1,
         }
     }
 }

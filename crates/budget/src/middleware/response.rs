@@ -14,7 +14,7 @@ use crate::account::Reservation;
 use crate::exceeded::Exceeded;
 
 /// Most bytes passed to the connection at a time. The rest is kept and counted here.
-const PIECE: usize = 16 << 10;
+const MAX_CHUNK_SIZE: usize = 16 << 10;
 
 /// The body that is sent to the caller.
 pub struct ResponseBody<B> {
@@ -29,15 +29,15 @@ impl<B> ResponseBody<B> {
         Self { inner, admitted, unsent: None, has_failed: false }
     }
 
-    fn next_piece(&mut self) -> Option<Frame<Bytes>> {
+    fn next_chunk(&mut self) -> Option<Frame<Bytes>> {
         let (data, _) = self.unsent.as_mut()?;
         // A slice would keep the whole allocation alive after its reservation is released.
-        let piece = Bytes::copy_from_slice(&data[..data.len().min(PIECE)]);
-        data.advance(piece.len());
+        let chunk = Bytes::copy_from_slice(&data[..data.len().min(MAX_CHUNK_SIZE)]);
+        data.advance(chunk.len());
         if data.is_empty() {
             self.unsent = None;
         }
-        Some(Frame::data(piece))
+        Some(Frame::data(chunk))
     }
 
     /// Reports the error in gRPC trailers. HTTP can only abort the response.
@@ -67,8 +67,8 @@ where
         if this.has_failed {
             return Poll::Ready(None);
         }
-        if let Some(piece) = this.next_piece() {
-            return Poll::Ready(Some(Ok(piece)));
+        if let Some(chunk) = this.next_chunk() {
+            return Poll::Ready(Some(Ok(chunk)));
         }
         let account = &this.admitted.account;
         let frame = match ready!(account.enter(|| Pin::new(&mut this.inner).poll_frame(cx))) {
@@ -77,14 +77,15 @@ where
             None => return Poll::Ready(None),
         };
         let is_limited = account.limits().response_bytes < usize::MAX;
-        let Some(data) = frame.data_ref().filter(|data| is_limited && data.len() > PIECE) else {
+        let Some(data) = frame.data_ref().filter(|data| is_limited && data.len() > MAX_CHUNK_SIZE)
+        else {
             return Poll::Ready(Some(Ok(frame)));
         };
         match account.reserve_response(data.len()) {
             Ok(reservation) => this.unsent = Some((data.clone(), reservation)),
             Err(exceeded) => return Poll::Ready(Some(this.fail(exceeded))),
         }
-        Poll::Ready(this.next_piece().map(Ok))
+        Poll::Ready(this.next_chunk().map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -18,7 +18,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{ApiTls, HTTP_1};
 use crate::CaError;
-use crate::digest::digest_of;
+use crate::digest::der_digest;
 use crate::trust::provider;
 
 /// Shows the certificate of a port, and asks for none. Pages open connections of their own, which only the older protocol
@@ -45,21 +45,25 @@ impl ApiTls {
 
     /// Does the server's side of the handshake with a browser.
     pub async fn accept_browser(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        TlsAcceptor::from(self.browsers.clone()).accept(tcp).await
+        TlsAcceptor::from(self.browser_config.clone()).accept(tcp).await
     }
 }
 
 /// The digest of a client's certificate, if its key has signed `message`.
-pub fn signer(certificate_pem: &str, message: &[u8], signature: &[u8]) -> Result<String, CaError> {
-    let broken = |e: &dyn std::fmt::Display| CaError::malformed("certificate of a client", e);
+pub fn verify_signature(
+    certificate_pem: &str,
+    message: &[u8],
+    signature: &[u8],
+) -> Result<String, CaError> {
+    let malformed = |e: &dyn std::fmt::Display| CaError::malformed("certificate of a client", e);
     let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes());
-    let der = der.map_err(|e| broken(&e))?;
-    let (_, parsed) = X509Certificate::from_der(&der).map_err(|e| broken(&e))?;
+    let der = der.map_err(|e| malformed(&e))?;
+    let (_, parsed) = X509Certificate::from_der(&der).map_err(|e| malformed(&e))?;
     let key = &parsed.public_key().subject_public_key.data;
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key)
         .verify(message, signature)
-        .map_err(|_| broken(&"its key has not signed this"))?;
-    Ok(digest_of(&der))
+        .map_err(|_| malformed(&"its key has not signed this"))?;
+    Ok(der_digest(&der))
 }
 
 #[cfg(test)]
@@ -69,19 +73,19 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
-    use crate::digest_of_pem;
+    use crate::pem_digest;
 
     #[test]
-    fn only_the_key_of_a_certificate_signs_for_it() {
-        let [own, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
-        let certificate = CertificateParams::default().self_signed(&own).unwrap().pem();
+    fn rejects_signature_from_other_key() {
+        let [owner, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let certificate = CertificateParams::default().self_signed(&owner).unwrap().pem();
         let sign = |key: &KeyPair| {
             let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
             let key = EcdsaKeyPair::from_pkcs8(kind, &key.serialize_der()).unwrap();
             key.sign(&SystemRandom::new(), b"now").unwrap()
         };
-        let signer = |signature: &[u8]| signer(&certificate, b"now", signature).ok();
-        assert_eq!(signer(sign(&own).as_ref()), digest_of_pem(&certificate).ok());
-        assert_eq!(signer(sign(&other).as_ref()), None);
+        let verify = |signature: &[u8]| verify_signature(&certificate, b"now", signature).ok();
+        assert_eq!(verify(sign(&owner).as_ref()), pem_digest(&certificate).ok());
+        assert_eq!(verify(sign(&other).as_ref()), None);
     }
 }

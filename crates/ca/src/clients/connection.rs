@@ -16,10 +16,10 @@ use tonic::transport::server::Connected;
 
 use super::{ApiTls, HTTP_2};
 use crate::CaError;
-use crate::digest::digest_of;
+use crate::digest::der_digest;
 
 /// A client that is refused has so long to read why.
-const FAREWELL: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whose a connection is. Each request of `swarmctl` has it in its extensions.
 #[derive(Debug, Clone)]
@@ -33,8 +33,8 @@ pub struct ClientInfo {
 pub struct ClientConnection {
     pub(crate) stream: TlsStream<TcpStream>,
     digest: String,
-    refused: Pin<Box<dyn Future<Output = ()> + Send>>,
-    is_over: bool,
+    revoked: Pin<Box<dyn Future<Output = ()> + Send>>,
+    is_closed: bool,
 }
 
 impl ClientConnection {
@@ -44,13 +44,13 @@ impl ClientConnection {
         let stream = match accepted {
             Ok(stream) => stream,
             Err((error, tcp)) => {
-                see_off(tcp).await;
+                close_gracefully(tcp).await;
                 return Err(CaError::Handshake(error.to_string()));
             }
         };
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let digest = certificates.first().map(digest_of).unwrap_or_default();
-        Ok(Self { stream, digest, refused: Box::pin(pending()), is_over: false })
+        let digest = certificates.first().map(der_digest).unwrap_or_default();
+        Ok(Self { stream, digest, revoked: Box::pin(pending()), is_closed: false })
     }
 
     /// Digest of the client's certificate; empty if it has shown none.
@@ -59,21 +59,21 @@ impl ClientConnection {
     }
 
     /// Whether the client speaks the protocol of `swarmctl`, and not that of Docker's API.
-    pub fn is_of_swarmctl(&self) -> bool {
+    pub fn is_grpc(&self) -> bool {
         self.stream.get_ref().1.alpn_protocol() == Some(HTTP_2)
     }
 
     /// Cuts the connection as soon as `refused` is ready.
     #[must_use]
-    pub fn until(self, refused: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { refused: Box::pin(refused), ..self }
+    pub fn close_on(self, revoked: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { revoked: Box::pin(revoked), ..self }
     }
 
     /// The result of reading and writing after this side has cut the connection.
-    pub(crate) fn ended(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
-        self.is_over = self.is_over || self.refused.as_mut().poll(cx).is_ready();
+    pub(crate) fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
+        self.is_closed = self.is_closed || self.revoked.as_mut().poll(cx).is_ready();
         let aborted = io::ErrorKind::ConnectionAborted;
-        self.is_over.then(|| io::Error::new(aborted, "the client is refused"))
+        self.is_closed.then(|| io::Error::new(aborted, "the client is refused"))
     }
 }
 
@@ -86,13 +86,13 @@ impl Connected for ClientConnection {
 }
 
 /// Closes a connection so that what was written last arrives: it would be lost if the client had sent more than was read.
-pub async fn see_off(mut tcp: TcpStream) {
-    let mut rest = [0; 4096];
-    let reading = async {
+pub async fn close_gracefully(mut tcp: TcpStream) {
+    let mut buffer = [0; 4096];
+    let drain = async {
         if tcp.shutdown().await.is_ok() {
-            while matches!(tcp.read(&mut rest).await, Ok(read) if read > 0) {}
+            while matches!(tcp.read(&mut buffer).await, Ok(read) if read > 0) {}
         }
     };
     // A client that goes on sending is cut off.
-    let _ = timeout(FAREWELL, reading).await;
+    let _ = timeout(LINGER_TIMEOUT, drain).await;
 }

@@ -14,8 +14,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::HTTP_2;
 use crate::CaError;
-use crate::identity::certified;
-use crate::trust::{chain_of, provider};
+use crate::identity::certified_key;
+use crate::trust::{parse_chain, provider};
 
 /// The certificate and key of a client, and the roots by which it knows nodes. Clones share them.
 #[derive(Clone)]
@@ -24,15 +24,15 @@ pub struct ClientFiles(Arc<ClientConfig>);
 impl ClientFiles {
     /// Reads them, all in PEM.
     pub fn read(root_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Self, CaError> {
-        let broken = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
+        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
         let mut roots = RootCertStore::empty();
-        for root in chain_of(root_pem)? {
-            roots.add(root).map_err(|e| broken(&e))?;
+        for root in parse_chain(root_pem)? {
+            roots.add(root).map_err(|e| malformed(&e))?;
         }
-        let certified = Arc::new(certified(certificate_pem, key_pem)?);
+        let certified = Arc::new(certified_key(certificate_pem, key_pem)?);
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|e| broken(&e))?
+            .map_err(|e| malformed(&e))?
             .with_root_certificates(roots)
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
         config.alpn_protocols = vec![HTTP_2.to_vec()];
@@ -51,7 +51,7 @@ impl ClientFiles {
         let stream = TlsConnector::from(self.0.clone()).connect(name, tcp).await?;
         let mut stream = BufReader::new(stream);
         // The node speaks first, once it has looked at the client's certificate.
-        match stream.fill_buf().await.map_err(verdict)? {
+        match stream.fill_buf().await.map_err(map_tls_alert)? {
             [] => {
                 Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closes the connection"))
             }
@@ -61,9 +61,9 @@ impl ClientFiles {
 }
 
 /// The error of a connection, in words where the cluster refuses the client.
-fn verdict(error: io::Error) -> io::Error {
+fn map_tls_alert(error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
-    let text = match cause {
+    let message = match cause {
         Some(Error::AlertReceived(AlertDescription::CertificateRevoked)) => {
             "the cluster has removed this client"
         }
@@ -75,7 +75,7 @@ fn verdict(error: io::Error) -> io::Error {
         }
         _ => return error,
     };
-    io::Error::new(io::ErrorKind::PermissionDenied, text)
+    io::Error::new(io::ErrorKind::PermissionDenied, message)
 }
 
 impl std::fmt::Debug for ClientFiles {

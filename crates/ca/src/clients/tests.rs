@@ -12,41 +12,43 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::*;
-use crate::{Root, digest_of_pem, new_csr};
+use crate::{Root, new_csr, pem_digest};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// The port of a node whose managers know `clients`.
-struct Port {
+struct TestServer {
     root: Root,
     tls: ApiTls,
     clients: Arc<Mutex<Vec<ApiClient>>>,
 }
 
 /// Certificate and key, PEM.
-type Shown = (String, String);
+type CertAndKey = (String, String);
 
-impl Port {
+impl TestServer {
     fn new() -> Self {
         let root = Root::generate("c1", SystemTime::now()).unwrap();
         let (key, csr) = new_csr().unwrap();
         let names = vec!["m1".to_owned(), "127.0.0.1".to_owned()];
-        let pem = root.issue_to_api(&csr, "n1", names, "c1", HOUR, SystemTime::now()).unwrap();
+        let pem =
+            root.issue_api_server_cert(&csr, "n1", names, "c1", HOUR, SystemTime::now()).unwrap();
         let clients = Arc::new(Mutex::new(Vec::<ApiClient>::new()));
-        let known = clients.clone();
-        let find = move |digest: &str| known.lock().iter().find(|c| c.digest == digest).cloned();
+        let allow_list = clients.clone();
+        let find =
+            move |digest: &str| allow_list.lock().iter().find(|c| c.digest == digest).cloned();
         let tls = ApiTls::new(&pem, &key, Arc::new(find)).unwrap();
         Self { root, tls, clients }
     }
 
     /// A client whose certificate ends at `end`.
-    fn admit(&self, end: SystemTime) -> Shown {
+    fn add_client(&self, expiry: SystemTime) -> CertAndKey {
         let (key, csr) = new_csr().unwrap();
         let role = ClientRole::Admin;
-        let pem = self.root.issue_to_client(&csr, "ci", role, "c1", HOUR, SystemTime::now());
+        let pem = self.root.issue_client_cert(&csr, "ci", role, "c1", HOUR, SystemTime::now());
         let pem = pem.unwrap();
-        let digest = digest_of_pem(&pem).unwrap();
-        let expires_at = Some(timestamp(end));
+        let digest = pem_digest(&pem).unwrap();
+        let expires_at = Some(timestamp(expiry));
         self.clients.lock().push(ApiClient { digest, expires_at, ..ApiClient::default() });
         (pem, key.to_string())
     }
@@ -55,11 +57,11 @@ impl Port {
     async fn connect(
         &self,
         name: &str,
-        shown: Option<&Shown>,
+        client_cert: Option<&CertAndKey>,
     ) -> (Result<ClientConnection, CaError>, io::Result<TlsStream<TcpStream>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let client = TlsConnector::from(Arc::new(self.client(shown)));
+        let client = TlsConnector::from(Arc::new(self.client(client_cert)));
         let name = ServerName::try_from(name.to_owned()).unwrap();
         let accept = async {
             let (tcp, _) = listener.accept().await.unwrap();
@@ -77,113 +79,115 @@ impl Port {
         tokio::join!(accept, connect)
     }
 
-    fn client(&self, shown: Option<&Shown>) -> ClientConfig {
+    fn client(&self, client_cert: Option<&CertAndKey>) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.root.certificate().clone()).unwrap();
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_root_certificates(roots);
-        let Some((certificate, key)) = shown else { return builder.with_no_client_auth() };
-        let shown = Arc::new(certified(certificate, key).unwrap());
-        builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown)))
+        let Some((certificate, key)) = client_cert else { return builder.with_no_client_auth() };
+        let client_cert = Arc::new(certified_key(certificate, key).unwrap());
+        builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert)))
     }
 
     /// Why a client is refused, in the words of its own side.
-    async fn refusal(&self, shown: Option<&Shown>) -> String {
-        let (accepted, connected) = self.connect("m1", shown).await;
+    async fn rejection(&self, client_cert: Option<&CertAndKey>) -> String {
+        let (accepted, connected) = self.connect("m1", client_cert).await;
         assert!(accepted.is_err());
         connected.err().unwrap().to_string()
     }
 }
 
 #[tokio::test]
-async fn a_client_on_the_list_is_let_in_by_all_names_of_the_node() {
-    let port = Port::new();
-    let client = port.admit(SystemTime::now() + HOUR);
+async fn accepts_listed_client_on_all_server_names() {
+    let server = TestServer::new();
+    let client = server.add_client(SystemTime::now() + HOUR);
     for name in ["m1", "127.0.0.1"] {
-        let (accepted, connected) = port.connect(name, Some(&client)).await;
-        assert_eq!(accepted.unwrap().digest(), port.clients.lock()[0].digest);
+        let (accepted, connected) = server.connect(name, Some(&client)).await;
+        assert_eq!(accepted.unwrap().digest(), server.clients.lock()[0].digest);
         connected.unwrap();
     }
-    let (_, connected) = port.connect("m2", Some(&client)).await;
+    let (_, connected) = server.connect("m2", Some(&client)).await;
     assert!(connected.err().unwrap().to_string().contains("not valid for name"));
-    assert!(port.tls.renew_at > SystemTime::now() && port.tls.renew_at < SystemTime::now() + HOUR);
+    assert!(
+        server.tls.renew_at > SystemTime::now() && server.tls.renew_at < SystemTime::now() + HOUR
+    );
 }
 
 #[tokio::test]
-async fn who_is_refused_learns_why() {
-    let port = Port::new();
-    let expired = port.admit(SystemTime::now());
-    assert!(port.refusal(Some(&expired)).await.contains("CertificateExpired"));
-    port.clients.lock().clear();
-    assert!(port.refusal(Some(&expired)).await.contains("CertificateRevoked"));
-    assert!(port.refusal(None).await.contains("CertificateRequired"));
+async fn rejected_client_receives_specific_alert() {
+    let server = TestServer::new();
+    let expired = server.add_client(SystemTime::now());
+    assert!(server.rejection(Some(&expired)).await.contains("CertificateExpired"));
+    server.clients.lock().clear();
+    assert!(server.rejection(Some(&expired)).await.contains("CertificateRevoked"));
+    assert!(server.rejection(None).await.contains("CertificateRequired"));
     // That of another cluster.
-    let stranger = Port::new();
+    let foreign = TestServer::new();
     let (key, csr) = new_csr().unwrap();
     let now = SystemTime::now();
-    let other = stranger.root.issue_to_client(&csr, "ci", ClientRole::Admin, "c2", HOUR, now);
+    let other = foreign.root.issue_client_cert(&csr, "ci", ClientRole::Admin, "c2", HOUR, now);
     let other = (other.unwrap(), key.to_string());
-    assert!(port.refusal(Some(&other)).await.contains("UnknownCA"));
-    let node = port.root.issue(&csr, "n2", NodeRole::Manager, "c1", HOUR, now).unwrap();
-    assert!(port.refusal(Some(&(node, key.to_string()))).await.contains("AccessDenied"));
+    assert!(server.rejection(Some(&other)).await.contains("UnknownCA"));
+    let node = server.root.issue(&csr, "n2", NodeRole::Manager, "c1", HOUR, now).unwrap();
+    assert!(server.rejection(Some(&(node, key.to_string()))).await.contains("AccessDenied"));
 }
 
 #[tokio::test]
-async fn a_connection_ends_as_soon_as_its_client_is_refused() {
-    let port = Port::new();
-    let client = port.admit(SystemTime::now() + HOUR);
-    let (accepted, connected) = port.connect("m1", Some(&client)).await;
-    let refused = watch::Sender::new(false);
-    let mut is_refused = refused.subscribe();
-    let mut accepted = accepted.unwrap().until(async move {
-        let _ = is_refused.wait_for(|refused| *refused).await;
+async fn revoking_client_aborts_connection() {
+    let server = TestServer::new();
+    let client = server.add_client(SystemTime::now() + HOUR);
+    let (accepted, connected) = server.connect("m1", Some(&client)).await;
+    let revoked = watch::Sender::new(false);
+    let mut is_revoked = revoked.subscribe();
+    let mut accepted = accepted.unwrap().close_on(async move {
+        let _ = is_revoked.wait_for(|revoked| *revoked).await;
     });
     let _client = connected.unwrap();
     assert_eq!(accepted.read_u8().await.unwrap(), b'?');
-    let (ended, _) = tokio::join!(accepted.read_u8(), async { refused.send(true) });
-    assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
+    let (result, _) = tokio::join!(accepted.read_u8(), async { revoked.send(true) });
+    assert_eq!(result.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
     assert!(accepted.write_all(b"!").await.is_err());
 }
 
 #[tokio::test]
-async fn swarmctl_is_told_from_docker_s_clients_by_its_protocol() {
-    let port = Port::new();
-    let (certificate, key) = port.admit(SystemTime::now() + HOUR);
-    let files = ClientFiles::read(port.root.certificate_pem(), &certificate, &key).unwrap();
+async fn alpn_distinguishes_swarmctl_from_docker_clients() {
+    let server = TestServer::new();
+    let (certificate, key) = server.add_client(SystemTime::now() + HOUR);
+    let files = ClientFiles::read(server.root.certificate_pem(), &certificate, &key).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let accept = async {
         let (tcp, _) = listener.accept().await.unwrap();
-        let mut accepted = ClientConnection::accept(&port.tls, tcp).await?;
+        let mut accepted = ClientConnection::accept(&server.tls, tcp).await?;
         accepted.write_all(b"!").await.unwrap();
         Ok::<_, CaError>(accepted)
     };
     let (accepted, connected) = tokio::join!(accept, files.connect("127.0.0.1", address.port()));
     connected.unwrap();
-    assert!(accepted.unwrap().is_of_swarmctl());
-    let (accepted, _) = port.connect("m1", Some(&(certificate, key))).await;
-    assert!(!accepted.unwrap().is_of_swarmctl());
-    port.clients.lock().clear();
+    assert!(accepted.unwrap().is_grpc());
+    let (accepted, _) = server.connect("m1", Some(&(certificate, key))).await;
+    assert!(!accepted.unwrap().is_grpc());
+    server.clients.lock().clear();
     let accept =
-        async { ClientConnection::accept(&port.tls, listener.accept().await.unwrap().0).await };
-    let (_, refused) = tokio::join!(accept, files.connect("127.0.0.1", address.port()));
-    let refused = refused.err().unwrap();
-    assert_eq!(refused.kind(), io::ErrorKind::PermissionDenied);
-    assert_eq!(refused.to_string(), "the cluster has removed this client");
+        async { ClientConnection::accept(&server.tls, listener.accept().await.unwrap().0).await };
+    let (_, result) = tokio::join!(accept, files.connect("127.0.0.1", address.port()));
+    let error = result.err().unwrap();
+    assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
+    assert_eq!(error.to_string(), "the cluster has removed this client");
 }
 
 #[tokio::test]
-async fn a_port_may_let_in_who_has_another_proof_but_nobody_with_a_wrong_certificate() {
-    let port = Port::new();
-    let port = Port { tls: port.tls.without_certificates(), ..port };
-    let (accepted, connected) = port.connect("m1", None).await;
+async fn optional_client_auth_still_rejects_invalid_certificates() {
+    let server = TestServer::new();
+    let server = TestServer { tls: server.tls.with_optional_client_auth(), ..server };
+    let (accepted, connected) = server.connect("m1", None).await;
     assert_eq!(accepted.unwrap().digest(), "");
     connected.unwrap();
-    let client = port.admit(SystemTime::now() + HOUR);
-    let (accepted, _) = port.connect("m1", Some(&client)).await;
-    assert_eq!(accepted.unwrap().digest(), port.clients.lock()[0].digest);
-    port.clients.lock().clear();
-    assert!(port.refusal(Some(&client)).await.contains("CertificateRevoked"));
+    let client = server.add_client(SystemTime::now() + HOUR);
+    let (accepted, _) = server.connect("m1", Some(&client)).await;
+    assert_eq!(accepted.unwrap().digest(), server.clients.lock()[0].digest);
+    server.clients.lock().clear();
+    assert!(server.rejection(Some(&client)).await.contains("CertificateRevoked"));
 }

@@ -15,7 +15,7 @@ use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate, X509
 use super::{BACKDATE, Root};
 use crate::CaError;
 
-const WHAT: &str = "root certificate";
+const ERROR_CONTEXT: &str = "root certificate";
 
 impl Root {
     /// A certificate with the name and key of `new`, signed by this root, PEM. It ends when the first of the two roots
@@ -23,54 +23,56 @@ impl Root {
     pub fn cross_sign(&self, new: &Root, now: SystemTime) -> Result<String, CaError> {
         let (old, new) = (parse(self)?, parse(new)?);
         let mut params = CertificateParams::default();
-        params.distinguished_name = name_of(new.subject())?;
+        params.distinguished_name = copy_name(new.subject())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let end = [&old, &new].map(|c| c.validity().not_after.timestamp()).into_iter().min();
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from_unix_timestamp(end.unwrap_or_default())
-            .map_err(|e| CaError::malformed(WHAT, e))?;
+            .map_err(|e| CaError::malformed(ERROR_CONTEXT, e))?;
         let key = SubjectPublicKeyInfo::from_der(new.public_key().raw)
-            .map_err(|e| CaError::malformed(WHAT, e))?;
+            .map_err(|e| CaError::malformed(ERROR_CONTEXT, e))?;
         self.sign("cross-signed root", |issuer| params.signed_by(&key, issuer))
     }
 }
 
 pub(super) fn parse(root: &Root) -> Result<X509Certificate<'_>, CaError> {
     let parsed = X509Certificate::from_der(&root.certificate);
-    parsed.map(|(_, certificate)| certificate).map_err(|e| CaError::malformed(WHAT, e))
+    parsed.map(|(_, certificate)| certificate).map_err(|e| CaError::malformed(ERROR_CONTEXT, e))
 }
 
 /// Copies the name byte for byte, because certificate chains are matched by it.
-fn name_of(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
+fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
     let mut name = DistinguishedName::new();
     for attribute in subject.iter_attributes() {
         let oid = attribute.attr_type().iter();
         let oid: Vec<u64> = oid.map(Iterator::collect).unwrap_or_default();
-        name.push(DnType::from_oid(&oid), value_of(attribute)?);
+        name.push(DnType::from_oid(&oid), copy_value(attribute)?);
     }
     Ok(name)
 }
 
-fn value_of(attribute: &AttributeTypeAndValue<'_>) -> Result<DnValue, CaError> {
+fn copy_value(attribute: &AttributeTypeAndValue<'_>) -> Result<DnValue, CaError> {
     let data = attribute.attr_value().data;
-    let odd = |reason: &dyn std::fmt::Display| {
-        CaError::malformed(WHAT, format!("its name cannot be repeated: {reason}"))
+    let unsupported = |reason: &dyn std::fmt::Display| {
+        CaError::malformed(ERROR_CONTEXT, format!("its name cannot be repeated: {reason}"))
     };
-    let text = || std::str::from_utf8(data).map_err(|e| odd(&e));
+    let text = || std::str::from_utf8(data).map_err(|e| unsupported(&e));
     Ok(match attribute.attr_value().header.tag() {
         Tag::Utf8String => DnValue::Utf8String(text()?.to_owned()),
-        Tag::PrintableString => DnValue::PrintableString(text()?.try_into().map_err(|e| odd(&e))?),
-        Tag::Ia5String => DnValue::Ia5String(text()?.try_into().map_err(|e| odd(&e))?),
+        Tag::PrintableString => {
+            DnValue::PrintableString(text()?.try_into().map_err(|e| unsupported(&e))?)
+        }
+        Tag::Ia5String => DnValue::Ia5String(text()?.try_into().map_err(|e| unsupported(&e))?),
         Tag::T61String => {
-            DnValue::TeletexString(TeletexString::try_from(text()?).map_err(|e| odd(&e))?)
+            DnValue::TeletexString(TeletexString::try_from(text()?).map_err(|e| unsupported(&e))?)
         }
         Tag::BmpString => {
-            DnValue::BmpString(BmpString::from_utf16be(data.to_vec()).map_err(|e| odd(&e))?)
+            DnValue::BmpString(BmpString::from_utf16be(data.to_vec()).map_err(|e| unsupported(&e))?)
         }
         Tag::UniversalString => DnValue::UniversalString(
-            UniversalString::from_utf32be(data.to_vec()).map_err(|e| odd(&e))?,
+            UniversalString::from_utf32be(data.to_vec()).map_err(|e| unsupported(&e))?,
         ),
-        tag => return Err(odd(&format!("string type {tag}"))),
+        tag => return Err(unsupported(&format!("string type {tag}"))),
     })
 }

@@ -13,11 +13,11 @@ use time::OffsetDateTime;
 
 use super::{BACKDATE, Root};
 use crate::CaError;
-use crate::caller::{API_UNIT, unit_of, unit_of_client};
+use crate::caller::{API_UNIT, client_unit, node_unit};
 
 /// Of whom a certificate tells, and what he may prove with it.
 struct Leaf<'a> {
-    what: &'static str,
+    kind: &'static str,
     common_name: &'a str,
     unit: &'a str,
     /// By which clients know a server: names and addresses.
@@ -36,9 +36,9 @@ impl Root {
         validity: Duration,
         now: SystemTime,
     ) -> Result<String, CaError> {
-        let unit = unit_of(role);
+        let unit = node_unit(role);
         let leaf = Leaf {
-            what: "node certificate",
+            kind: "node certificate",
             common_name: node_id,
             unit,
             names: vec![unit.to_owned(), node_id.to_owned()],
@@ -48,7 +48,7 @@ impl Root {
     }
 
     /// Signs the request's key for a client of Docker's API.
-    pub fn issue_to_client(
+    pub fn issue_client_cert(
         &self,
         csr_der: &[u8],
         name: &str,
@@ -58,9 +58,9 @@ impl Root {
         now: SystemTime,
     ) -> Result<String, CaError> {
         let leaf = Leaf {
-            what: "client certificate",
+            kind: "client certificate",
             common_name: name,
-            unit: unit_of_client(role),
+            unit: client_unit(role),
             names: Vec::new(),
             usages: vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
@@ -68,7 +68,7 @@ impl Root {
     }
 
     /// Signs the request's key for the port on which the node `node_id` serves Docker's API under these names and addresses.
-    pub fn issue_to_api(
+    pub fn issue_api_server_cert(
         &self,
         csr_der: &[u8],
         node_id: &str,
@@ -78,7 +78,7 @@ impl Root {
         now: SystemTime,
     ) -> Result<String, CaError> {
         let leaf = Leaf {
-            what: "certificate of Docker's API",
+            kind: "certificate of Docker's API",
             common_name: node_id,
             unit: API_UNIT,
             names,
@@ -99,7 +99,7 @@ impl Root {
             CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr_der))
                 .map_err(|e| CaError::malformed("certificate request", e))?;
         let mut params =
-            CertificateParams::new(leaf.names).map_err(|e| CaError::malformed(leaf.what, e))?;
+            CertificateParams::new(leaf.names).map_err(|e| CaError::malformed(leaf.kind, e))?;
         params.distinguished_name.push(DnType::CommonName, leaf.common_name);
         params.distinguished_name.push(DnType::OrganizationalUnitName, leaf.unit);
         params.distinguished_name.push(DnType::OrganizationName, cluster_id);
@@ -107,6 +107,6 @@ impl Root {
         params.extended_key_usages = leaf.usages;
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from(now) + validity;
-        self.sign(leaf.what, |issuer| params.signed_by(&request.public_key, issuer))
+        self.sign(leaf.kind, |issuer| params.signed_by(&request.public_key, issuer))
     }
 }

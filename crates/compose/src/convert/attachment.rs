@@ -3,7 +3,7 @@
 use swarm_api::{NetworkAttachmentConfig, name};
 
 use super::Converter;
-use super::network::DEFAULT;
+use super::network::DEFAULT_NETWORK;
 use crate::node::Entry;
 use crate::view::View;
 
@@ -17,32 +17,32 @@ impl<'a> Converter<'a> {
     ) -> Vec<NetworkAttachmentConfig> {
         let networks = self.report.map(service, "networks");
         let mut attachments = Vec::new();
-        if let Some(of_node) = self.network_of_node(service, networks.is_empty()) {
-            return vec![NetworkAttachmentConfig { target: of_node, ..Default::default() }];
+        if let Some(node_network) = self.node_network(service, networks.is_empty()) {
+            return vec![NetworkAttachmentConfig { target: node_network, ..Default::default() }];
         }
         if networks.is_empty() {
-            attachments.extend(self.attachment(entry, DEFAULT, service, None));
+            attachments.extend(self.attachment(entry, DEFAULT_NETWORK, service, None));
         }
-        let (shared, own): (Vec<_>, Vec<_>) =
+        let (external, stack_networks): (Vec<_>, Vec<_>) =
             networks.into_iter().partition(|(network, _)| self.is_external(&network.key));
-        for (network, view) in own.into_iter().chain(shared) {
+        for (network, view) in stack_networks.into_iter().chain(external) {
             attachments.extend(self.attachment(entry, &network.key, &view, Some(&view)));
         }
         attachments
     }
 
     /// The node's own network that takes the place of all others (`network_mode`).
-    fn network_of_node(&mut self, service: &View<'a>, is_alone: bool) -> Option<String> {
+    fn node_network(&mut self, service: &View<'a>, no_networks: bool) -> Option<String> {
         let mode = self.report.field(service, "network_mode", View::text)?;
-        let why = match mode.as_str() {
-            "host" | "none" if is_alone => return Some(mode),
+        let reason = match mode.as_str() {
+            "host" | "none" if no_networks => return Some(mode),
             "host" | "none" => "networks say more",
             "bridge" => return None,
             _ => "only host and none are possible in a cluster",
         };
         let (path, message) =
-            (format!("{}.network_mode", service.path), format!("{mode} is ignored: {why}"));
-        self.report.warn(&service.node.at, &path, message);
+            (format!("{}.network_mode", service.path), format!("{mode} is ignored: {reason}"));
+        self.report.warn(&service.node.position, &path, message);
         None
     }
 
@@ -50,24 +50,24 @@ impl<'a> Converter<'a> {
         &mut self,
         service: &Entry,
         key: &str,
-        at: &View<'a>,
+        origin: &View<'a>,
         options: Option<&View<'a>>,
     ) -> Option<NetworkAttachmentConfig> {
         let Some(target) = self.network_name(key) else {
             let message =
                 format!("undefined network \"{key}\": declare it under networks at the top");
-            self.report.problems.push(at.problem(message));
+            self.report.errors.push(origin.error(message));
             return None;
         };
-        self.used.insert(key.to_owned());
+        self.used_networks.insert(key.to_owned());
         let mut attachment = NetworkAttachmentConfig { target, ..Default::default() };
         if !name::is_node_network(&attachment.target) {
             attachment.aliases.push(service.key.clone());
         }
         if let Some(view) = options {
-            self.report.keep(view.entries());
+            self.report.record(view.entries());
             let report = &mut *self.report;
-            let aliases = report.field(view, "aliases", View::texts).unwrap_or_default();
+            let aliases = report.field(view, "aliases", View::strings).unwrap_or_default();
             attachment.aliases.extend(aliases.into_iter().filter(|alias| *alias != service.key));
         }
         Some(attachment)

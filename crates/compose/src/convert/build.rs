@@ -11,21 +11,21 @@ impl<'a> Converter<'a> {
     /// Of what the service's image is to be built; `None` if nothing is to be or can be built.
     pub fn build(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
-        self.report.keep(build.entries())?;
-        self.report.keep(self.place.check_access().map_err(|error| build.problem(error)))?;
-        let (place, report) = (self.place, &mut *self.report);
+        self.report.record(build.entries())?;
+        self.report.record(self.context.check_access().map_err(|error| build.error(error)))?;
+        let (load_context, report) = (self.context, &mut *self.report);
         let mut text = |key| report.field(&build, key, View::text);
-        let context = place.path(text("context").as_deref().unwrap_or("."));
+        let context = load_context.resolve_path(text("context").as_deref().unwrap_or("."));
         let dockerfile = context.join(text("dockerfile").as_deref().unwrap_or(DOCKERFILE));
         let dockerfile_inline = text("dockerfile_inline");
         let (target, network) =
             (text("target").unwrap_or_default(), text("network").unwrap_or_default());
         let mut flag = |key| report.field(&build, key, View::boolean).unwrap_or(false);
         let (no_cache, pull) = (flag("no_cache"), flag("pull"));
-        let mut texts = |key| report.field(&build, key, View::texts).unwrap_or_default();
-        let (platforms, extra_hosts) = (texts("platforms"), texts("extra_hosts"));
-        let (cache_from, tags) = (texts("cache_from"), texts("tags"));
-        let entitlements = texts("entitlements");
+        let mut strings = |key| report.field(&build, key, View::strings).unwrap_or_default();
+        let (platforms, extra_hosts) = (strings("platforms"), strings("extra_hosts"));
+        let (cache_from, tags) = (strings("cache_from"), strings("tags"));
+        let entitlements = strings("entitlements");
         let labels = report.field(&build, "labels", View::pairs).unwrap_or_default();
         let mut args = report.field(&build, "args", View::pairs).unwrap_or_default();
         for (entry, _) in report.map(&build, "args") {
@@ -33,17 +33,17 @@ impl<'a> Converter<'a> {
             if entry.node.is_null() {
                 args.remove(&entry.key);
                 args.extend(
-                    place.env.get_key_value(&entry.key).map(|(k, v)| (k.clone(), v.clone())),
+                    load_context.env.get_key_value(&entry.key).map(|(k, v)| (k.clone(), v.clone())),
                 );
             }
         }
-        let (needed, is_there) = match dockerfile_inline {
+        let (required_path, exists) = match dockerfile_inline {
             Some(_) => (&context, context.is_dir()),
             None => (&dockerfile, dockerfile.is_file()),
         };
-        if !is_there {
-            let message = format!("ignored: nothing is built without {}", needed.display());
-            report.warn(&build.node.at, &build.path, message);
+        if !exists {
+            let message = format!("ignored: nothing is built without {}", required_path.display());
+            report.warn(&build.node.position, &build.path, message);
             return None;
         }
         Some(StackBuild {

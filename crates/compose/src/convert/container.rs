@@ -12,8 +12,8 @@ use swarm_api::{
 };
 
 use super::Converter;
+use crate::diagnostic::Diagnostic;
 use crate::node::Value;
-use crate::problem::Problem;
 use crate::stack::NAMESPACE_LABEL;
 use crate::view::View;
 
@@ -39,20 +39,20 @@ impl<'a> Converter<'a> {
             cap_drop,
             ..ContainerSpec::default()
         };
-        let loosened = loosened(&container);
-        if !loosened.is_empty() {
+        let insecure = insecure_settings(&container);
+        if !insecure.is_empty() {
             let message =
-                format!("the service is less confined than others: {}", loosened.join(", "));
-            self.report.warn(&service.node.at, &service.path, message);
+                format!("the service is less confined than others: {}", insecure.join(", "));
+            self.report.warn(&service.node.position, &service.path, message);
         }
-        self.process(service, &mut container);
+        self.apply_process_settings(service, &mut container);
         container
     }
 
     /// Settings of the container's process.
-    fn process(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
+    fn apply_process_settings(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let report = &mut *self.report;
-        container.dir = report.field(service, "working_dir", directory).unwrap_or_default();
+        container.dir = report.field(service, "working_dir", parse_working_dir).unwrap_or_default();
         let mut text = |key| report.field(service, key, View::text).unwrap_or_default();
         container.user = text("user");
         container.stop_signal = text("stop_signal");
@@ -61,34 +61,39 @@ impl<'a> Converter<'a> {
         container.read_only = flag("read_only").unwrap_or(false);
         container.open_stdin = flag("stdin_open").unwrap_or(false);
         container.tty = flag("tty").unwrap_or(false);
-        container.image = report.field(service, "image", image).unwrap_or_default();
-        container.hostname = report.field(service, "hostname", templated).unwrap_or_default();
-        container.command = report.field(service, "entrypoint", entrypoint).unwrap_or_default();
+        container.image = report.field(service, "image", parse_image).unwrap_or_default();
+        container.hostname = report.field(service, "hostname", parse_template).unwrap_or_default();
+        container.command =
+            report.field(service, "entrypoint", parse_entrypoint).unwrap_or_default();
         // With an entrypoint of its own, a service does not use the image's command anyway.
-        let own = !container.command.is_empty();
-        let args = |view: &View<'_>| if own { view.texts() } else { words(view) };
+        let has_entrypoint = !container.command.is_empty();
+        let args =
+            |view: &View<'_>| if has_entrypoint { view.strings() } else { parse_command(view) };
         container.args = report.field(service, "command", args).unwrap_or_default();
         if container.command == [""] && container.args.is_empty() {
-            let why = "the image's entrypoint is cleared, and so is its command: give a command";
-            report.keep(service.get("entrypoint").map_or(Ok(()), |view| Err(view.problem(why))));
+            let message =
+                "the image's entrypoint is cleared, and so is its command: give a command";
+            report
+                .record(service.get("entrypoint").map_or(Ok(()), |view| Err(view.error(message))));
         }
-        container.groups = report.field(service, "group_add", View::texts).unwrap_or_default();
+        container.groups = report.field(service, "group_add", View::strings).unwrap_or_default();
         container.sysctls = report.field(service, "sysctls", View::pairs).unwrap_or_default();
         container.stop_grace_period = report.field(service, "stop_grace_period", View::duration);
         let oom_score = |view: &View<'_>| view.number_in(limits::OOM_SCORE);
         container.oom_score_adj =
             report.field(service, "oom_score_adj", oom_score).unwrap_or_default();
         let hosts = report.list(service, "extra_hosts");
-        container.hosts = hosts.iter().filter_map(|item| report.keep(host(item))).collect();
+        container.hosts =
+            hosts.iter().filter_map(|item| report.record(parse_extra_host(item))).collect();
     }
 
     fn capabilities(&mut self, service: &View<'a>) -> (Vec<String>, Vec<String>) {
-        let mut names = |key| self.report.field(service, key, View::texts).unwrap_or_default();
+        let mut names = |key| self.report.field(service, key, View::strings).unwrap_or_default();
         effective_capabilities(&names("cap_add"), &names("cap_drop"))
     }
 
     fn userns(&mut self, service: &View<'a>) -> Userns {
-        let parse = |view: &View<'_>| view.parsed(userns::parse);
+        let parse = |view: &View<'_>| view.parse_with(userns::parse);
         self.report.field(service, "userns_mode", parse).unwrap_or_default()
     }
 
@@ -96,21 +101,22 @@ impl<'a> Converter<'a> {
     fn host_access(&mut self, service: &View<'a>) -> Option<HostAccess> {
         let privileged = self.report.field(service, "privileged", View::boolean).unwrap_or(false);
         let devices = self.report.list(service, "devices");
-        let device = |item: &View<'_>| item.parsed(host_access::device);
-        let devices = devices.iter().filter_map(|item| self.report.keep(device(item))).collect();
-        let (pid, ipc) = (self.is_host(service, "pid"), self.is_host(service, "ipc"));
+        let device = |item: &View<'_>| item.parse_with(host_access::parse_device);
+        let devices = devices.iter().filter_map(|item| self.report.record(device(item))).collect();
+        let (pid, ipc) =
+            (self.uses_host_namespace(service, "pid"), self.uses_host_namespace(service, "ipc"));
         let access = HostAccess { privileged, devices, pid, ipc };
         (access != HostAccess::default()).then_some(access)
     }
 
     /// Whether a namespace is to be the node's. Other containers are on other nodes.
-    fn is_host(&mut self, service: &View<'a>, key: &str) -> bool {
-        let Some(word) = self.report.field(service, key, View::text) else { return false };
-        if !matches!(word.as_str(), "host" | "private" | "shareable") {
-            let message = format!("{word} is ignored: only host is possible in a cluster");
-            self.report.warn(&service.node.at, &format!("{}.{key}", service.path), message);
+    fn uses_host_namespace(&mut self, service: &View<'a>, key: &str) -> bool {
+        let Some(mode) = self.report.field(service, key, View::text) else { return false };
+        if !matches!(mode.as_str(), "host" | "private" | "shareable") {
+            let message = format!("{mode} is ignored: only host is possible in a cluster");
+            self.report.warn(&service.node.position, &format!("{}.{key}", service.path), message);
         }
-        word == "host"
+        mode == "host"
     }
 
     fn privileges(&mut self, service: &View<'a>) -> Option<Privileges> {
@@ -119,12 +125,12 @@ impl<'a> Converter<'a> {
             let option = item.str().unwrap_or_default();
             if option.split(['=', ':']).next().map(str::trim) == Some("label") {
                 let message = "label is ignored: containers are not labelled";
-                self.report.warn(&item.node.at, &item.path, message);
+                self.report.warn(&item.node.position, &item.path, message);
                 continue;
             }
-            let read = |path: &str| self.place.read_text(&self.place.path(path));
-            let set = item.parsed(|option| privileges.set(option, read));
-            self.report.keep(set);
+            let read = |path: &str| self.context.read_text(&self.context.resolve_path(path));
+            let result = item.parse_with(|option| privileges.set(option, read));
+            self.report.record(result);
         }
         (privileges != Privileges::default()).then_some(privileges)
     }
@@ -133,50 +139,54 @@ impl<'a> Converter<'a> {
         let servers = self.report.list(service, "dns");
         let report = &mut *self.report;
         let dns = DnsConfig {
-            nameservers: servers.iter().filter_map(|item| report.keep(address(item))).collect(),
-            search: report.field(service, "dns_search", View::texts).unwrap_or_default(),
-            options: report.field(service, "dns_opt", View::texts).unwrap_or_default(),
+            nameservers: servers
+                .iter()
+                .filter_map(|item| report.record(parse_address(item)))
+                .collect(),
+            search: report.field(service, "dns_search", View::strings).unwrap_or_default(),
+            options: report.field(service, "dns_opt", View::strings).unwrap_or_default(),
         };
         (dns != DnsConfig::default()).then_some(dns)
     }
 
     fn ulimits(&mut self, service: &View<'a>) -> Vec<Ulimit> {
         let entries = self.report.map(service, "ulimits");
-        let limits = entries.iter().map(|(entry, view)| ulimit(&entry.key, view));
-        let mut limits: Vec<Ulimit> = limits.filter_map(|limit| self.report.keep(limit)).collect();
+        let limits = entries.iter().map(|(entry, view)| parse_ulimit(&entry.key, view));
+        let mut limits: Vec<Ulimit> =
+            limits.filter_map(|limit| self.report.record(limit)).collect();
         limits.sort_by(|a, b| a.name.cmp(&b.name));
         limits
     }
 }
 
 /// Settings that weaken the protection of the nodes, as the file names them.
-fn loosened(container: &ContainerSpec) -> Vec<&'static str> {
-    let of_host = container.asked_of_host();
+fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
+    let host_access = container.host_access_options();
     let privileges = container.privileges.clone().unwrap_or_default();
     let seccomp = privileges.seccomp.is_some_and(|s| s.mode() == SeccompMode::Unconfined);
     let apparmor = privileges.apparmor.is_some_and(|a| a.mode() == AppArmorMode::Disabled);
-    let all = [
+    let settings = [
         (seccomp, "seccomp=unconfined"),
         (apparmor, "apparmor=unconfined"),
         (container.userns() == Userns::Host, "userns_mode: host"),
     ];
-    let said = all.into_iter().filter_map(|(is_so, said)| is_so.then_some(said));
-    said.chain(of_host).collect()
+    let names = settings.into_iter().filter_map(|(enabled, names)| enabled.then_some(names));
+    names.chain(host_access).collect()
 }
 
 /// The resulting lists of added and dropped capabilities: upper case with `CAP_`, sorted. `ALL` covers the others, and
 /// adding wins over dropping.
 pub fn effective_capabilities(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let normal = |names: &[String]| -> BTreeSet<String> {
-        let names: BTreeSet<String> = names.iter().map(|name| capability(name)).collect();
+    let normalize = |names: &[String]| -> BTreeSet<String> {
+        let names: BTreeSet<String> = names.iter().map(|name| normalize_capability(name)).collect();
         if names.contains("ALL") { ["ALL".to_owned()].into() } else { names }
     };
-    let (add, drop) = (normal(add), normal(drop));
+    let (add, drop) = (normalize(add), normalize(drop));
     let drop = drop.difference(&add).cloned().collect();
     (add.into_iter().collect(), drop)
 }
 
-fn capability(name: &str) -> String {
+fn normalize_capability(name: &str) -> String {
     let name = name.trim().to_ascii_uppercase();
     if name == "ALL" || name == "RESET" || name.starts_with("CAP_") {
         name
@@ -185,79 +195,80 @@ fn capability(name: &str) -> String {
     }
 }
 
-fn image(view: &View<'_>) -> Result<String, Problem> {
-    view.parsed(ImageRef::parse)?;
+fn parse_image(view: &View<'_>) -> Result<String, Diagnostic> {
+    view.parse_with(ImageRef::parse)?;
     view.text()
 }
 
-fn directory(view: &View<'_>) -> Result<String, Problem> {
+fn parse_working_dir(view: &View<'_>) -> Result<String, Diagnostic> {
     let path = view.text()?;
     if path.is_empty() || path.starts_with('/') {
         Ok(path)
     } else {
-        Err(view.problem(format!("must be an absolute path, not \"{path}\"")))
+        Err(view.error(format!("must be an absolute path, not \"{path}\"")))
     }
 }
 
-fn templated(view: &View<'_>) -> Result<String, Problem> {
-    view.parsed(template::check)?;
+fn parse_template(view: &View<'_>) -> Result<String, Diagnostic> {
+    view.parse_with(template::check)?;
     view.text()
 }
 
 /// Reads an entrypoint. One empty word removes the image's.
-fn entrypoint(view: &View<'_>) -> Result<Vec<String>, Problem> {
-    let words = view.texts()?;
-    Ok(if words.is_empty() { vec![String::new()] } else { words })
+fn parse_entrypoint(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
+    let args = view.strings()?;
+    Ok(if args.is_empty() { vec![String::new()] } else { args })
 }
 
-fn words(view: &View<'_>) -> Result<Vec<String>, Problem> {
-    let words = view.texts()?;
-    if words.is_empty() {
-        Err(view.problem("what the image says cannot be cleared: remove the key"))
+fn parse_command(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
+    let args = view.strings()?;
+    if args.is_empty() {
+        Err(view.error("what the image says cannot be cleared: remove the key"))
     } else {
-        Ok(words)
+        Ok(args)
     }
 }
 
-fn address(view: &View<'_>) -> Result<String, Problem> {
+fn parse_address(view: &View<'_>) -> Result<String, Diagnostic> {
     let text = view.str()?;
     match text.parse::<IpAddr>() {
         Ok(_) => Ok(text.to_owned()),
-        Err(_) => Err(view.problem(format!("invalid address \"{text}\""))),
+        Err(_) => Err(view.error(format!("invalid address \"{text}\""))),
     }
 }
 
 /// `name:address` or `name=address` as a line of a hosts file.
-fn host(view: &View<'_>) -> Result<String, Problem> {
+fn parse_extra_host(view: &View<'_>) -> Result<String, Diagnostic> {
     let text = view.str()?;
-    let wrong = |why: &str| view.problem(format!("invalid host \"{text}\": {why}"));
-    let (name, address) = text.split_once(['=', ':']).ok_or_else(|| wrong("want name=address"))?;
-    let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let address = bare.unwrap_or(address).trim();
+    let invalid = |reason: &str| view.error(format!("invalid host \"{text}\": {reason}"));
+    let (name, address) =
+        text.split_once(['=', ':']).ok_or_else(|| invalid("want name=address"))?;
+    let unbracketed = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let address = unbracketed.unwrap_or(address).trim();
     if hosts::is_address(address) && !name.trim().is_empty() {
         Ok(format!("{address} {}", name.trim()))
     } else {
-        Err(wrong("want name=address or name=host-gateway"))
+        Err(invalid("want name=address or name=host-gateway"))
     }
 }
 
-fn ulimit(name: &str, view: &View<'_>) -> Result<Ulimit, Problem> {
+fn parse_ulimit(name: &str, view: &View<'_>) -> Result<Ulimit, Diagnostic> {
     let name = name.to_owned();
     if let Value::Scalar(_) = view.node.value {
-        let both = limit(view)?;
-        return Ok(Ulimit { name, soft: both, hard: both });
+        let value = parse_limit(view)?;
+        return Ok(Ulimit { name, soft: value, hard: value });
     }
     view.entries()?;
-    let part = |key: &str| {
-        limit(&view.get(key).ok_or_else(|| view.problem("soft and hard are required"))?)
+    let field = |key: &str| {
+        parse_limit(&view.get(key).ok_or_else(|| view.error("soft and hard are required"))?)
     };
-    Ok(Ulimit { name, soft: part("soft")?, hard: part("hard")? })
+    Ok(Ulimit { name, soft: field("soft")?, hard: field("hard")? })
 }
 
-fn limit(view: &View<'_>) -> Result<i64, Problem> {
+fn parse_limit(view: &View<'_>) -> Result<i64, Diagnostic> {
     let text = view.str()?;
     let number = text.parse::<i64>().ok().filter(|number| *number >= -1);
     number.ok_or_else(|| {
-        view.problem(format!("must be a whole number, or -1 for no limit, not \"{text}\""))
+        view.error(format!("must be a whole number, or -1 for no limit, not \"{text}\""))
     })
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::{Dependency, DependencyCondition};
 
 use super::{Converter, scoped_name};
-use crate::problem::Problem;
+use crate::diagnostic::Diagnostic;
 use crate::stack::StackService;
 use crate::view::View;
 
@@ -16,7 +16,7 @@ const CONDITIONS: [(&str, DependencyCondition); 3] = [
 ];
 
 /// One entry, with the key of the service that it names.
-struct Named<'a> {
+struct DependsOnEntry<'a> {
     key: String,
     condition: DependencyCondition,
     required: bool,
@@ -26,88 +26,90 @@ struct Named<'a> {
 impl<'a> Converter<'a> {
     /// The services that the one at `view` waits for, by their names in the cluster.
     pub fn dependencies(&mut self, view: &View<'a>) -> Vec<Dependency> {
-        let named = self.report.field(view, "depends_on", named).unwrap_or_default();
+        let entries = self.report.field(view, "depends_on", parse_depends_on).unwrap_or_default();
         let mut dependencies = Vec::new();
-        for one in named {
-            if self.top("services", &one.key).is_some() {
-                let service = scoped_name(self.stack, &one.key, None);
-                dependencies.push(Dependency { service, condition: one.condition.into() });
-            } else if one.required {
+        for entry in entries {
+            if self.top_level("services", &entry.key).is_some() {
+                let service = scoped_name(self.stack, &entry.key, None);
+                dependencies.push(Dependency { service, condition: entry.condition.into() });
+            } else if entry.required {
                 let message = format!(
                     "ignored: there is no service \"{}\" in this stack to wait for",
-                    one.key
+                    entry.key
                 );
-                self.report.warn(&one.view.node.at, &one.view.path, message);
+                self.report.warn(&entry.view.node.position, &entry.view.path, message);
             }
         }
         dependencies
     }
 
     /// The keys of services that others wait for to complete.
-    pub fn awaited(&self) -> BTreeSet<String> {
+    pub fn find_completion_deps(&self) -> BTreeSet<String> {
         let services = self.root.get("services").and_then(|s| s.entries().ok()).unwrap_or_default();
         // Unreadable values are reported where the service itself is converted.
-        let named = services
+        let entries = services
             .iter()
-            .filter_map(|(_, service)| named(&service.get("depends_on")?).ok())
+            .filter_map(|(_, service)| parse_depends_on(&service.get("depends_on")?).ok())
             .flatten();
-        let awaits = |n: &Named<'_>| n.condition == DependencyCondition::ServiceCompleted;
-        named.filter(awaits).map(|n| n.key).collect()
+        let needs_completion =
+            |n: &DependsOnEntry<'_>| n.condition == DependencyCondition::ServiceCompleted;
+        entries.filter(needs_completion).map(|n| n.key).collect()
     }
 
     /// Sorts services so that each comes after those that it depends on, and otherwise stays where it is. Circular dependencies
     /// are a problem.
-    pub fn in_order(&mut self, services: Vec<StackService>) -> Vec<StackService> {
-        let places: BTreeMap<String, usize> = services.iter().map(name).zip(0..).collect();
+    pub fn sort_by_dependencies(&mut self, services: Vec<StackService>) -> Vec<StackService> {
+        let indices: BTreeMap<String, usize> = services.iter().map(service_name).zip(0..).collect();
         // The places of those that wait for each one, and for how many each one waits.
-        let mut waiting = vec![Vec::new(); services.len()];
-        let mut missing = vec![0; services.len()];
-        for (at, service) in services.iter().enumerate() {
-            let others = service.spec.depends_on.iter().filter_map(|d| places.get(&d.service));
-            for other in others {
-                waiting[*other].push(at);
-                missing[at] += 1;
+        let mut dependents = vec![Vec::new(); services.len()];
+        let mut in_degree = vec![0; services.len()];
+        for (index, service) in services.iter().enumerate() {
+            let dependencies =
+                service.spec.depends_on.iter().filter_map(|d| indices.get(&d.service));
+            for dependency in dependencies {
+                dependents[*dependency].push(index);
+                in_degree[index] += 1;
             }
         }
-        let free = missing.iter().enumerate().filter(|(_, missing)| **missing == 0);
-        let mut free: BTreeSet<usize> = free.map(|(at, _)| at).collect();
-        let mut left: Vec<_> = services.into_iter().map(Some).collect();
-        let mut ordered = Vec::with_capacity(left.len());
-        while let Some(at) = free.pop_first() {
-            ordered.extend(left[at].take());
-            for next in std::mem::take(&mut waiting[at]) {
-                missing[next] -= 1;
-                if missing[next] == 0 {
-                    free.insert(next);
+        let ready = in_degree.iter().enumerate().filter(|(_, in_degree)| **in_degree == 0);
+        let mut ready: BTreeSet<usize> = ready.map(|(index, _)| index).collect();
+        let mut remaining: Vec<_> = services.into_iter().map(Some).collect();
+        let mut ordered = Vec::with_capacity(remaining.len());
+        while let Some(index) = ready.pop_first() {
+            ordered.extend(remaining[index].take());
+            for next in std::mem::take(&mut dependents[index]) {
+                in_degree[next] -= 1;
+                if in_degree[next] == 0 {
+                    ready.insert(next);
                 }
             }
         }
-        let left: Vec<StackService> = left.into_iter().flatten().collect();
-        if !left.is_empty() {
-            let keys: Vec<&str> = left.iter().map(|s| s.key.as_str()).collect();
+        let remaining: Vec<StackService> = remaining.into_iter().flatten().collect();
+        if !remaining.is_empty() {
+            let keys: Vec<&str> = remaining.iter().map(|s| s.key.as_str()).collect();
             let message = format!("depends_on leads in a circle: {}", keys.join(", "));
-            self.report.problems.push(self.root.problem(message));
+            self.report.errors.push(self.root.error(message));
         }
-        ordered.extend(left);
+        ordered.extend(remaining);
         ordered
     }
 }
 
-fn name(service: &StackService) -> String {
+fn service_name(service: &StackService) -> String {
     service.spec.annotations.as_ref().map_or_else(String::new, |a| a.name.clone())
 }
 
-fn named<'a>(view: &View<'a>) -> Result<Vec<Named<'a>>, Problem> {
-    let one = |key: &str, view: View<'a>| {
+fn parse_depends_on<'a>(view: &View<'a>) -> Result<Vec<DependsOnEntry<'a>>, Diagnostic> {
+    let parse_entry = |key: &str, view: View<'a>| {
         view.entries()?;
         let condition = view.get("condition").map(|v| v.choice(&CONDITIONS)).transpose()?;
         let required = view.get("required").map(|v| v.boolean()).transpose()?;
-        Ok(Named {
+        Ok(DependsOnEntry {
             key: key.to_owned(),
             condition: condition.unwrap_or_default(),
             required: required.unwrap_or(true),
             view,
         })
     };
-    view.entries()?.into_iter().map(|(entry, view)| one(&entry.key, view)).collect()
+    view.entries()?.into_iter().map(|(entry, view)| parse_entry(&entry.key, view)).collect()
 }

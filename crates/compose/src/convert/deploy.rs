@@ -8,22 +8,26 @@ use swarm_api::{
 };
 
 use super::Converter;
-use crate::problem::Problem;
+use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
     /// The service's mode. `job` says that it has a schedule, or that another service waits for it to complete, which makes
     /// it a job unless the file says otherwise.
-    pub fn mode(&mut self, service: &View<'a>, deploy: &View<'a>, job: bool) -> Mode {
-        let one = ReplicatedMode { replicas: 1 };
-        let once = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+    pub fn mode(&mut self, service: &View<'a>, deploy: &View<'a>, default_to_job: bool) -> Mode {
+        let single_replica = ReplicatedMode { replicas: 1 };
+        let single_run = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
         let modes = [
-            ("replicated", Mode::Replicated(one)),
+            ("replicated", Mode::Replicated(single_replica)),
             ("global", Mode::Global(GlobalMode {})),
-            ("replicated-job", Mode::ReplicatedJob(once)),
+            ("replicated-job", Mode::ReplicatedJob(single_run)),
             ("global-job", Mode::GlobalJob(GlobalJobMode {})),
         ];
-        let default = if job { Mode::ReplicatedJob(once) } else { Mode::Replicated(one) };
+        let default = if default_to_job {
+            Mode::ReplicatedJob(single_run)
+        } else {
+            Mode::Replicated(single_replica)
+        };
         let mode = self.report.field(deploy, "mode", |v| v.choice(&modes)).unwrap_or(default);
         let count = |view: &View<'_>| view.number_in(0..=limits::REPLICAS);
         let replicas = self.report.field(deploy, "replicas", count);
@@ -32,7 +36,7 @@ impl<'a> Converter<'a> {
             && replicas != scale
         {
             let message = format!("scale is {scale} and deploy.replicas is {replicas}: keep one");
-            self.report.problems.push(service.problem(message));
+            self.report.errors.push(service.error(message));
         }
         let Some(replicas) = replicas.or(scale) else { return mode };
         match mode {
@@ -43,7 +47,7 @@ impl<'a> Converter<'a> {
             }),
             Mode::Global(_) | Mode::GlobalJob(_) => {
                 let message = "replicas can only be used with replicated or replicated-job mode";
-                self.report.problems.push(deploy.problem(message));
+                self.report.errors.push(deploy.error(message));
                 mode
             }
         }
@@ -55,12 +59,17 @@ impl<'a> Converter<'a> {
     }
 
     /// `update_config`, or `rollback_config`, which cannot itself roll back.
-    pub fn update(&mut self, deploy: &View<'a>, key: &str, is_job: bool) -> Option<UpdateConfig> {
+    pub fn update_config(
+        &mut self,
+        deploy: &View<'a>,
+        key: &str,
+        is_job: bool,
+    ) -> Option<UpdateConfig> {
         let view = deploy.get(key)?;
-        self.report.keep(view.entries())?;
+        self.report.record(view.entries())?;
         if is_job {
             let message = "update and rollback configuration is not supported for jobs";
-            self.report.problems.push(view.problem(message));
+            self.report.errors.push(view.error(message));
             return None;
         }
         let mut actions = vec![
@@ -80,29 +89,35 @@ impl<'a> Converter<'a> {
             delay: report.field(&view, "delay", View::duration),
             failure_action: action.unwrap_or_default().into(),
             monitor: report.field(&view, "monitor", View::duration),
-            max_failure_ratio: report.field(&view, "max_failure_ratio", ratio).unwrap_or_default(),
+            max_failure_ratio: report
+                .field(&view, "max_failure_ratio", parse_ratio)
+                .unwrap_or_default(),
             order: order.unwrap_or_default().into(),
         })
     }
 
     /// `deploy.restart_policy`, or what `restart` says.
-    pub fn restart(&mut self, service: &View<'a>, deploy: &View<'a>) -> Option<RestartPolicy> {
-        let simple = service.get("restart");
+    pub fn restart_policy(
+        &mut self,
+        service: &View<'a>,
+        deploy: &View<'a>,
+    ) -> Option<RestartPolicy> {
+        let short_form = service.get("restart");
         let Some(view) = deploy.get("restart_policy") else {
-            let view = simple?;
+            let view = short_form?;
             if view.node.scalar() == Some("no") {
                 let message = "on a cluster \"no\" sets no policy, and tasks are restarted: to run \
                                them once, write deploy.restart_policy.condition: none";
-                self.report.warn(&view.node.at, &view.path, message);
+                self.report.warn(&view.node.position, &view.path, message);
             }
-            return self.report.keep(restart(&view)).flatten();
+            return self.report.record(parse_restart(&view)).flatten();
         };
-        if let Some(simple) = simple {
-            self.report.keep(restart(&simple));
+        if let Some(short_form) = short_form {
+            self.report.record(parse_restart(&short_form));
             let message = "ignored: deploy.restart_policy says more";
-            self.report.warn(&simple.node.at, &simple.path, message);
+            self.report.warn(&short_form.node.position, &short_form.path, message);
         }
-        self.report.keep(view.entries())?;
+        self.report.record(view.entries())?;
         let conditions = [
             ("any", RestartCondition::Any),
             ("on-failure", RestartCondition::OnFailure),
@@ -120,22 +135,24 @@ impl<'a> Converter<'a> {
 
     pub fn placement(&mut self, service: &View<'a>, deploy: &View<'a>) -> Option<Placement> {
         let view = deploy.get("placement");
-        let platform = self.report.field(service, "platform", platform);
+        let platform = self.report.field(service, "platform", parse_platform);
         if view.is_none() && platform.is_none() {
             return None;
         }
         let mut placement =
             Placement { platforms: Vec::from_iter(platform), ..Placement::default() };
         if let Some(view) = view {
-            self.report.keep(view.entries())?;
+            self.report.record(view.entries())?;
             let constraints = self.report.list(&view, "constraints");
             let preferences = self.report.list(&view, "preferences");
             let report = &mut *self.report;
-            placement.constraints =
-                constraints.iter().filter_map(|item| report.keep(constraint(item))).collect();
+            placement.constraints = constraints
+                .iter()
+                .filter_map(|item| report.record(parse_constraint(item)))
+                .collect();
             for item in &preferences {
-                let Some(preference) = report.keep(preference(item)) else { continue };
-                if constraint::is_spread(&preference.spread) {
+                let Some(preference) = report.record(parse_preference(item)) else { continue };
+                if constraint::is_spread_descriptor(&preference.spread) {
                     placement.preferences.push(preference)
                 } else {
                     let message = format!(
@@ -143,7 +160,7 @@ impl<'a> Converter<'a> {
                              label is written node.labels.NAME",
                         preference.spread
                     );
-                    report.warn(&item.node.at, &item.path, message);
+                    report.warn(&item.node.position, &item.path, message);
                 }
             }
             placement.max_replicas =
@@ -153,21 +170,21 @@ impl<'a> Converter<'a> {
     }
 }
 
-fn ratio(view: &View<'_>) -> Result<f32, Problem> {
+fn parse_ratio(view: &View<'_>) -> Result<f32, Diagnostic> {
     let text = view.str()?;
     let ratio = text.parse::<f32>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
-    ratio.ok_or_else(|| view.problem(format!("must be a number from 0 to 1, not \"{text}\"")))
+    ratio.ok_or_else(|| view.error(format!("must be a number from 0 to 1, not \"{text}\"")))
 }
 
 /// The restart policy for `restart`; none for `no`.
-pub fn restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Problem> {
+pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnostic> {
     let text = view.str()?;
     let (policy, count) = match text.split_once(':') {
         Some((policy, count)) => (policy, Some(count)),
         None => (text, None),
     };
-    let wrong = || {
-        view.problem(format!(
+    let invalid = || {
+        view.error(format!(
             "must be one of no, always, unless-stopped, on-failure[:attempts], not \"{text}\""
         ))
     };
@@ -175,23 +192,23 @@ pub fn restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Problem> {
         ("no", None) => return Ok(None),
         ("always" | "unless-stopped", None) => RestartCondition::Any,
         ("on-failure", _) => RestartCondition::OnFailure,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    let max_attempts = count.map_or(Ok(0), str::parse).map_err(|_| wrong())?;
+    let max_attempts = count.map_or(Ok(0), str::parse).map_err(|_| invalid())?;
     Ok(Some(RestartPolicy { condition: condition.into(), max_attempts, ..Default::default() }))
 }
 
-fn constraint(view: &View<'_>) -> Result<String, Problem> {
-    view.parsed(Constraint::parse_satisfiable)?;
+fn parse_constraint(view: &View<'_>) -> Result<String, Diagnostic> {
+    view.parse_with(Constraint::parse_satisfiable)?;
     view.text()
 }
 
-fn preference(view: &View<'_>) -> Result<PlacementPreference, Problem> {
-    let spread = view.get("spread").ok_or_else(|| view.problem("spread is required"))?;
+fn parse_preference(view: &View<'_>) -> Result<PlacementPreference, Diagnostic> {
+    let spread = view.get("spread").ok_or_else(|| view.error("spread is required"))?;
     Ok(PlacementPreference { spread: spread.text()? })
 }
 
-fn platform(view: &View<'_>) -> Result<Platform, Problem> {
+fn parse_platform(view: &View<'_>) -> Result<Platform, Diagnostic> {
     let text = view.str()?;
     match text.split('/').collect::<Vec<_>>().as_slice() {
         [os, architecture] if !os.is_empty() && !architecture.is_empty() => {
@@ -199,7 +216,7 @@ fn platform(view: &View<'_>) -> Result<Platform, Problem> {
         }
         _ => {
             Err(view
-                .problem(format!("invalid platform \"{text}\": want os/arch, such as linux/amd64")))
+                .error(format!("invalid platform \"{text}\": want os/arch, such as linux/amd64")))
         }
     }
 }

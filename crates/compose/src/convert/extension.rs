@@ -6,8 +6,8 @@ use swarm_api::{
 };
 
 use super::Converter;
+use crate::diagnostic::Diagnostic;
 use crate::node::Value;
-use crate::problem::Problem;
 use crate::view::View;
 
 /// Access to Docker's API for containers that mount its socket.
@@ -15,7 +15,7 @@ pub const DOCKER_SOCKET: &str = "x-docker-socket";
 
 impl<'a> Converter<'a> {
     /// Writes these settings into a spec whose mode is already set.
-    pub fn extend(&mut self, deploy: &View<'a>, spec: &mut ServiceSpec) {
+    pub fn apply_extensions(&mut self, deploy: &View<'a>, spec: &mut ServiceSpec) {
         let (is_replicated, is_job) = match spec.mode {
             Some(Mode::Replicated(_)) | None => (true, false),
             Some(Mode::ReplicatedJob(_)) => (true, true),
@@ -28,7 +28,7 @@ impl<'a> Converter<'a> {
             mode.replicas = mode.replicas.min(rule.max).max(rule.min);
         }
         let singleton = self.report.field(deploy, "x-singleton", View::boolean).unwrap_or(false);
-        let access = |view: &View<'_>| view.parsed(docker_socket::parse);
+        let access = |view: &View<'_>| view.parse_with(docker_socket::parse);
         let access = self.report.field(deploy, DOCKER_SOCKET, access).unwrap_or_default();
         if let Some(task) = &mut spec.task {
             task.singleton = singleton;
@@ -37,14 +37,14 @@ impl<'a> Converter<'a> {
             }
         }
         spec.priority = self.report.field(deploy, "x-priority", View::number).unwrap_or_default();
-        for (key, given, fits, modes) in [
+        for (key, is_set, is_allowed, modes) in [
             ("x-schedule", spec.schedule.is_some(), is_job, "replicated-job or global-job"),
             ("x-autoscale", spec.autoscale.is_some(), is_replicated && !is_job, "replicated"),
             ("x-singleton", singleton, is_replicated, "replicated or replicated-job"),
         ] {
-            if given && !fits {
+            if is_set && !is_allowed {
                 let message = format!("{key} can only be used with {modes} mode");
-                self.report.problems.push(deploy.problem(message));
+                self.report.errors.push(deploy.error(message));
             }
         }
     }
@@ -53,51 +53,51 @@ impl<'a> Converter<'a> {
     fn schedule(&mut self, deploy: &View<'a>) -> Option<Schedule> {
         let view = deploy.get("x-schedule")?;
         if matches!(view.node.value, Value::Scalar(_)) {
-            let cron = self.report.keep(view.text())?;
+            let cron = self.report.record(view.text())?;
             return Some(Schedule { cron, ..Schedule::default() });
         }
-        self.report.keep(view.entries())?;
+        self.report.record(view.entries())?;
         let policies = [
             ("forbid", Concurrency::Forbid),
             ("allow", Concurrency::Allow),
             ("replace", Concurrency::Replace),
         ];
         let report = &mut *self.report;
-        let cron = view.get("cron").ok_or_else(|| view.problem("cron is required"));
-        let cron = report.keep(cron.and_then(|cron| cron.text()))?;
+        let cron = view.get("cron").ok_or_else(|| view.error("cron is required"));
+        let cron = report.record(cron.and_then(|cron| cron.text()))?;
         let concurrency = report.field(&view, "concurrency", |v| v.choice(&policies));
         Some(Schedule {
             cron,
             timezone: report.field(&view, "timezone", View::text).unwrap_or_default(),
             concurrency: concurrency.unwrap_or(Concurrency::Forbid).into(),
-            history: report.field(&view, "history", View::number).unwrap_or_default(),
+            history_limit: report.field(&view, "history", View::number).unwrap_or_default(),
         })
     }
 
     fn autoscale(&mut self, deploy: &View<'a>) -> Option<Autoscale> {
         let view = deploy.get("x-autoscale")?;
-        self.report.keep(view.entries())?;
+        self.report.record(view.entries())?;
         let report = &mut *self.report;
         let missing = ["max", "cpu"].into_iter().find(|key| view.get(key).is_none());
         if let Some(key) = missing {
-            report.problems.push(view.problem(format!("{key} is required")));
+            report.errors.push(view.error(format!("{key} is required")));
         }
         let count = |view: &View<'_>| view.number_in(1..=limits::REPLICAS);
         Some(Autoscale {
             min: report.field(&view, "min", count).unwrap_or(1),
             max: report.field(&view, "max", count)?,
-            cpu_percent: report.field(&view, "cpu", percent)?,
+            cpu_percent: report.field(&view, "cpu", parse_percent)?,
             cooldown: report.field(&view, "cooldown", View::duration),
         })
     }
 }
 
-fn percent(view: &View<'_>) -> Result<u32, Problem> {
+fn parse_percent(view: &View<'_>) -> Result<u32, Diagnostic> {
     let text = view.str()?;
     let allowed = limits::AUTOSCALE_PERCENT;
     let number = text.strip_suffix('%').and_then(|number| number.parse::<u32>().ok());
     number.filter(|number| allowed.contains(number)).ok_or_else(|| {
-        let (least, most) = (allowed.start(), allowed.end());
-        view.problem(format!("must be from {least}% to {most}%, such as 70%, not \"{text}\""))
+        let (min, max) = (allowed.start(), allowed.end());
+        view.error(format!("must be from {min}% to {max}%, such as 70%, not \"{text}\""))
     })
 }

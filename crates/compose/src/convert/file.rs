@@ -5,27 +5,30 @@ use swarm_api::{
     template,
 };
 
-use super::{Beside, Converter, Named, mode};
+use super::{Converter, ExternalConflict, ObjectMeta, mode};
+use crate::diagnostic::Diagnostic;
 use crate::node::Entry;
-use crate::problem::Problem;
 use crate::stack::{StackConfig, StackSecret};
 use crate::view::View;
 
 /// Differences between secrets and configs.
-struct Kind {
+struct FileKind {
     /// Its section.
     section: &'static str,
     /// The keys that name its data; an object has one of them.
-    origins: &'static [&'static str],
+    source_keys: &'static [&'static str],
     /// The data has fewer bytes than this.
     limit: usize,
 }
 
-const SECRET: Kind =
-    Kind { section: "secrets", origins: &["file", "environment"], limit: limits::SECRET_BYTES };
-const CONFIG: Kind = Kind {
+const SECRET: FileKind = FileKind {
+    section: "secrets",
+    source_keys: &["file", "environment"],
+    limit: limits::SECRET_BYTES,
+};
+const CONFIG: FileKind = FileKind {
     section: "configs",
-    origins: &["file", "environment", "content"],
+    source_keys: &["file", "environment", "content"],
     limit: limits::CONFIG_BYTES,
 };
 
@@ -35,10 +38,10 @@ impl<'a> Converter<'a> {
         let mut secrets: Vec<_> = self
             .objects(&SECRET)
             .into_iter()
-            .map(|(key, named, data, template_driver)| {
-                let annotations = Some(named.annotations());
+            .map(|(key, meta, data, template_driver)| {
+                let annotations = Some(meta.annotations());
                 let spec = SecretSpec { annotations, data, template_driver };
-                StackSecret { key, name: named.name, external: named.external, spec }
+                StackSecret { key, name: meta.name, external: meta.external, spec }
             })
             .collect();
         secrets.sort_by(|a, b| a.key.cmp(&b.key));
@@ -50,10 +53,10 @@ impl<'a> Converter<'a> {
         let mut configs: Vec<_> = self
             .objects(&CONFIG)
             .into_iter()
-            .map(|(key, named, data, template_driver)| {
-                let annotations = Some(named.annotations());
+            .map(|(key, meta, data, template_driver)| {
+                let annotations = Some(meta.annotations());
                 let spec = ConfigSpec { annotations, data, template_driver };
-                StackConfig { key, name: named.name, external: named.external, spec }
+                StackConfig { key, name: meta.name, external: meta.external, spec }
             })
             .collect();
         configs.sort_by(|a, b| a.key.cmp(&b.key));
@@ -61,16 +64,16 @@ impl<'a> Converter<'a> {
     }
 
     /// All objects of this kind, with their data and the driver that fills in templates.
-    fn objects(&mut self, kind: &Kind) -> Vec<(String, Named, Vec<u8>, String)> {
+    fn objects(&mut self, kind: &FileKind) -> Vec<(String, ObjectMeta, Vec<u8>, String)> {
         let mut objects = Vec::new();
         for (entry, view) in self.report.map(&self.root.clone(), kind.section) {
-            let mut own = kind.origins.to_vec();
-            own.extend(["labels", "template_driver"]);
-            let named = self.named(entry, &view, &own, Beside::Ignored);
-            self.check_name(entry, &view, &named, name::file);
-            let data = if named.external { Vec::new() } else { self.data(kind, entry, &view) };
-            let driver = self.template_driver(&view, named.external, &data);
-            objects.push((entry.key.clone(), named, data, driver));
+            let mut create_keys = kind.source_keys.to_vec();
+            create_keys.extend(["labels", "template_driver"]);
+            let meta = self.object_meta(entry, &view, &create_keys, ExternalConflict::Ignore);
+            self.check_name(entry, &view, &meta, name::validate_file);
+            let data = if meta.external { Vec::new() } else { self.load_data(kind, entry, &view) };
+            let driver = self.template_driver(&view, meta.external, &data);
+            objects.push((entry.key.clone(), meta, data, driver));
         }
         objects
     }
@@ -79,46 +82,51 @@ impl<'a> Converter<'a> {
     fn template_driver(&mut self, view: &View<'a>, external: bool, data: &[u8]) -> String {
         let driver = view.get("template_driver").filter(|_| !external);
         let Some(driver) = driver else { return String::new() };
-        if self.report.keep(driver.choice(&[(template::DRIVER, ())])).is_some()
+        if self.report.record(driver.choice(&[(template::DRIVER, ())])).is_some()
             && let Err(error) = template::check_data(data)
         {
-            self.report.problems.push(driver.problem(format!("the data is no template: {error}")));
+            self.report.errors.push(driver.error(format!("the data is no template: {error}")));
         }
         template::DRIVER.to_owned()
     }
 
-    fn data(&mut self, kind: &Kind, entry: &Entry, view: &View<'a>) -> Vec<u8> {
-        let origins: Vec<&str> =
-            kind.origins.iter().copied().filter(|key| view.get(key).is_some()).collect();
-        let [origin] = origins.as_slice() else {
-            let message = format!("want exactly one of {}, external", kind.origins.join(", "));
-            self.wrong(entry, view, message);
+    fn load_data(&mut self, kind: &FileKind, entry: &Entry, view: &View<'a>) -> Vec<u8> {
+        let sources: Vec<&str> =
+            kind.source_keys.iter().copied().filter(|key| view.get(key).is_some()).collect();
+        let [source] = sources.as_slice() else {
+            let message = format!("want exactly one of {}, external", kind.source_keys.join(", "));
+            self.report_error(entry, view, message);
             return Vec::new();
         };
-        let read = |origin_view: &View<'a>| self.read(kind, origin, origin_view);
-        let data = view.get(origin).map(|view| read(&view));
-        data.and_then(|data| self.report.keep(data)).unwrap_or_default()
+        let read = |source_view: &View<'a>| self.read_data(kind, source, source_view);
+        let data = view.get(source).map(|view| read(&view));
+        data.and_then(|data| self.report.record(data)).unwrap_or_default()
     }
 
-    fn read(&self, kind: &Kind, origin: &str, view: &View<'a>) -> Result<Vec<u8>, Problem> {
+    fn read_data(
+        &self,
+        kind: &FileKind,
+        source: &str,
+        view: &View<'a>,
+    ) -> Result<Vec<u8>, Diagnostic> {
         let text = view.str()?;
-        let data = match origin {
+        let data = match source {
             "file" => {
-                let path = self.place.path(text);
-                self.place.read_bytes(&path, kind.limit).map_err(|error| {
-                    view.problem(format!("cannot read {}: {error}", path.display()))
+                let path = self.context.resolve_path(text);
+                self.context.read_bytes(&path, kind.limit).map_err(|error| {
+                    view.error(format!("cannot read {}: {error}", path.display()))
                 })?
             }
-            "environment" => match self.place.env.get(text) {
+            "environment" => match self.context.env.get(text) {
                 Some(value) => value.clone().into_bytes(),
-                None => return Err(view.problem(format!("the variable {text} is not set"))),
+                None => return Err(view.error(format!("the variable {text} is not set"))),
             },
             _ => text.as_bytes().to_vec(),
         };
         if (1..kind.limit).contains(&data.len()) {
             Ok(data)
         } else {
-            Err(view.problem(format!(
+            Err(view.error(format!(
                 "the data has {} bytes: must be larger than 0 and less than {}",
                 data.len(),
                 kind.limit
@@ -150,14 +158,14 @@ impl<'a> Converter<'a> {
             .collect()
     }
 
-    fn references(&mut self, service: &View<'a>, kind: &Kind) -> Vec<(String, FileTarget)> {
+    fn references(&mut self, service: &View<'a>, kind: &FileKind) -> Vec<(String, FileTarget)> {
         let mut references: Vec<(String, FileTarget)> = Vec::new();
         for item in self.report.list(service, kind.section) {
             let reference = self.reference(&item, kind);
-            let Some((name, file)) = self.report.keep(reference) else { continue };
+            let Some((name, file)) = self.report.record(reference) else { continue };
             if references.iter().any(|(_, other)| other.name == file.name) {
                 let message = format!("two of them have the target \"{}\"", file.name);
-                self.report.problems.push(item.problem(message));
+                self.report.errors.push(item.error(message));
             }
             references.push((name, file));
         }
@@ -165,22 +173,26 @@ impl<'a> Converter<'a> {
         references
     }
 
-    fn reference(&mut self, item: &View<'a>, kind: &Kind) -> Result<(String, FileTarget), Problem> {
+    fn reference(
+        &mut self,
+        item: &View<'a>,
+        kind: &FileKind,
+    ) -> Result<(String, FileTarget), Diagnostic> {
         item.entries()?;
-        let source = item.get("source").ok_or_else(|| item.problem("source is required"))?;
+        let source = item.get("source").ok_or_else(|| item.error("source is required"))?;
         let key = source.str()?;
         let singular = kind.section.trim_end_matches('s');
-        let object = self.top(kind.section, key);
+        let object = self.top_level(kind.section, key);
         let object = object.ok_or_else(|| {
-            let remedy = format!("declare it under {} at the top", kind.section);
-            source.problem(format!("undefined {singular} \"{key}\": {remedy}"))
+            let hint = format!("declare it under {} at the top", kind.section);
+            source.error(format!("undefined {singular} \"{key}\": {hint}"))
         })?;
-        let own = object.get("name").map(|name| name.text()).transpose()?;
+        let explicit_name = object.get("name").map(|name| name.text()).transpose()?;
         let external = object.get("external").map(|e| e.boolean()).transpose()?.unwrap_or(false);
         let name = if external {
-            own.unwrap_or_else(|| key.to_owned())
+            explicit_name.unwrap_or_else(|| key.to_owned())
         } else {
-            super::scoped_name(self.stack, key, own.as_deref())
+            super::scoped_name(self.stack, key, explicit_name.as_deref())
         };
         let target = self.report.field(item, "target", View::text);
         let mode = self.report.field(item, "mode", mode::parse);

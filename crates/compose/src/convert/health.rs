@@ -3,15 +3,15 @@
 use swarm_api::HealthConfig;
 
 use super::Converter;
-use crate::problem::Problem;
+use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
     pub fn healthcheck(&mut self, service: &View<'a>) -> Option<HealthConfig> {
         let view = service.get("healthcheck")?;
-        self.report.keep(view.entries())?;
+        self.report.record(view.entries())?;
         let report = &mut *self.report;
-        let test = report.field(&view, "test", test);
+        let test = report.field(&view, "test", parse_test);
         let disable = report.field(&view, "disable", View::boolean).unwrap_or(false);
         let mut health = HealthConfig {
             test: test.unwrap_or_default(),
@@ -22,11 +22,9 @@ impl<'a> Converter<'a> {
             retries: report.field(&view, "retries", View::number).unwrap_or_default(),
         };
         if disable {
-            let none = health.test.is_empty() || health.test == ["NONE"];
-            if !none {
-                report
-                    .problems
-                    .push(view.problem("test and disable can't be set at the same time"));
+            let no_test = health.test.is_empty() || health.test == ["NONE"];
+            if !no_test {
+                report.errors.push(view.error("test and disable can't be set at the same time"));
             }
             health = HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() };
         }
@@ -34,11 +32,11 @@ impl<'a> Converter<'a> {
     }
 }
 
-fn test(view: &View<'_>) -> Result<Vec<String>, Problem> {
-    let words = view.texts()?;
-    match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        [] | ["NONE"] | ["CMD", _, ..] | ["CMD-SHELL", _] => Ok(words),
-        _ => Err(view.problem(
+fn parse_test(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
+    let args = view.strings()?;
+    match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        [] | ["NONE"] | ["CMD", _, ..] | ["CMD-SHELL", _] => Ok(args),
+        _ => Err(view.error(
             "want a text for the shell, or a list that is [NONE], [CMD, program, argument…] or \
              [CMD-SHELL, text]",
         )),

@@ -1,14 +1,14 @@
 //! File modes: `0440` is octal as a number and as text, `288` is decimal, `"440"` is octal.
 
+use crate::diagnostic::{Diagnostic, Report};
 use crate::node::Value;
-use crate::problem::{Problem, Report};
 use crate::view::View;
 
 /// Permission bits, with set-id and sticky bits.
-const MAX: u32 = 0o7777;
+const MAX_MODE: u32 = 0o7777;
 
 /// The mode's bits.
-pub fn parse(view: &View<'_>) -> Result<u32, Problem> {
+pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
     let text = view.str()?;
     let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));
     let parsed = match digits {
@@ -18,8 +18,8 @@ pub fn parse(view: &View<'_>) -> Result<u32, Problem> {
         None => text.parse(),
     };
     match parsed {
-        Ok(mode) if mode <= MAX && !text.starts_with('+') => Ok(mode),
-        _ => Err(view.problem(format!("invalid mode \"{text}\": want octal digits such as 0440"))),
+        Ok(mode) if mode <= MAX_MODE && !text.starts_with('+') => Ok(mode),
+        _ => Err(view.error(format!("invalid mode \"{text}\": want octal digits such as 0440"))),
     }
 }
 
@@ -32,7 +32,7 @@ pub fn warn_if_decimal(item: &View<'_>, report: &mut Report) {
         let bits = parse(&view).unwrap_or_default();
         let message =
             format!("{text} is decimal, and is the octal 0{bits:o}: write 0{text} for octal");
-        report.warn(&view.node.at, &view.path, message);
+        report.warn(&view.node.position, &view.path, message);
     }
 }
 

@@ -5,14 +5,14 @@ use swarm_api::{Mount, docker_socket, template};
 
 use super::extension::DOCKER_SOCKET;
 use super::{Converter, mode};
-use crate::problem::Problem;
+use crate::diagnostic::Diagnostic;
 use crate::stack::NAMESPACE_LABEL;
 use crate::view::View;
 
 /// Path of shared memory.
 const SHARED_MEMORY: &str = "/dev/shm";
 /// Placeholder for a path in the text that the parser of mounts reads, because a path may contain a comma.
-const PATH: &str = "/x";
+const PLACEHOLDER_PATH: &str = "/x";
 
 impl<'a> Converter<'a> {
     /// Sorted by target.
@@ -21,21 +21,21 @@ impl<'a> Converter<'a> {
         for item in self.report.list(service, "volumes") {
             let mount = self.mount(&item);
             if mount.as_ref().is_ok_and(docker_socket::is_socket) {
-                self.warn_of_docker(service, &item);
+                self.warn_docker_socket(service, &item);
             }
             if let Some(tmpfs) = item.get("tmpfs") {
                 mode::warn_if_decimal(&tmpfs, self.report);
             }
-            mounts.extend(self.report.keep(mount));
+            mounts.extend(self.report.record(mount));
         }
         for item in self.report.list(service, "tmpfs") {
-            mounts.extend(self.report.keep(tmpfs(&item)));
+            mounts.extend(self.report.record(parse_tmpfs(&item)));
         }
-        let own = mounts.iter().any(|mount| mount.target == SHARED_MEMORY);
-        if let Some(view) = service.get("shm_size").filter(|_| own) {
+        let has_shm_mount = mounts.iter().any(|mount| mount.target == SHARED_MEMORY);
+        if let Some(view) = service.get("shm_size").filter(|_| has_shm_mount) {
             // Docker Swarm supports only the mount, so many files have both.
             let message = "ignored: the service mounts /dev/shm itself";
-            self.report.warn(&view.node.at, &view.path, message);
+            self.report.warn(&view.node.position, &view.path, message);
         } else if let Some(size) = self.report.field(service, "shm_size", View::size) {
             let target = SHARED_MEMORY.to_owned();
             let r#type = Type::Tmpfs.into();
@@ -44,41 +44,41 @@ impl<'a> Converter<'a> {
         mounts.sort_by(|a, b| a.target.cmp(&b.target));
         if let Some(pair) = mounts.windows(2).find(|pair| pair[0].target == pair[1].target) {
             let message = format!("duplicate mount target {}", pair[0].target);
-            self.report.problems.push(service.problem(message));
+            self.report.errors.push(service.error(message));
         }
         mounts
     }
 
     /// Warns once about mounts of Docker's API, unless the file sets the access.
-    fn warn_of_docker(&mut self, service: &View<'a>, item: &View<'a>) {
-        let is_said =
+    fn warn_docker_socket(&mut self, service: &View<'a>, item: &View<'a>) {
+        let has_access_level =
             service.get("deploy").is_some_and(|deploy| deploy.get(DOCKER_SOCKET).is_some());
-        if is_said || self.warned_of_docker {
+        if has_access_level || self.warned_docker_socket {
             return;
         }
-        self.warned_of_docker = true;
+        self.warned_docker_socket = true;
         let message = "whoever gets in there has Docker's API of this cluster, and with it every \
                        node: if looking is enough, set deploy.x-docker-socket to read-only";
-        self.report.warn(&item.node.at, &item.path, message);
+        self.report.warn(&item.node.position, &item.path, message);
     }
 
-    fn mount(&mut self, item: &View<'a>) -> Result<Mount, Problem> {
+    fn mount(&mut self, item: &View<'a>) -> Result<Mount, Diagnostic> {
         item.entries()?;
         let source = item.get("source").map(|view| view.text()).transpose()?.unwrap_or_default();
-        let target = item.get("target").ok_or_else(|| item.problem("target is required"))?;
-        let fields = fields(item, !source.is_empty())?;
-        let mut mount = parse_csv(&fields.join(",")).map_err(|error| item.problem(error))?;
-        mount.target = absolute(&target)?;
+        let target = item.get("target").ok_or_else(|| item.error("target is required"))?;
+        let fields = mount_fields(item, !source.is_empty())?;
+        let mut mount = parse_csv(&fields.join(",")).map_err(|error| item.error(error))?;
+        mount.target = parse_target(&target)?;
         let labels = item.get("volume").and_then(|volume| volume.get("labels"));
         match mount.r#type() {
             Type::Volume if source.is_empty() => {}
             Type::Volume => self.named_volume(item, &source, &mut mount)?,
             Type::Bind => {
                 mount.source = self.bind_source(item, &source)?;
-                template::check(&mount.source).map_err(|error| item.problem(error))?;
+                template::check(&mount.source).map_err(|error| item.error(error))?;
             }
             Type::Tmpfs if source.is_empty() => {}
-            Type::Tmpfs => return Err(item.problem("a tmpfs mount has no source")),
+            Type::Tmpfs => return Err(item.error("a tmpfs mount has no source")),
         }
         if let Some(labels) = labels {
             mount.volume_labels.extend(labels.pairs()?);
@@ -86,20 +86,20 @@ impl<'a> Converter<'a> {
         Ok(mount)
     }
 
-    fn bind_source(&self, item: &View<'a>, source: &str) -> Result<String, Problem> {
+    fn bind_source(&self, item: &View<'a>, source: &str) -> Result<String, Diagnostic> {
         if source.contains(":\\") || source.contains(":/") {
             return Err(
-                item.problem(format!("invalid bind source \"{source}\": want a path of a node"))
+                item.error(format!("invalid bind source \"{source}\": want a path of a node"))
             );
         }
         if !source.starts_with('/') {
-            self.place.check_access().map_err(|error| {
-                item.problem(format!("bind source \"{source}\" must be absolute: {error}"))
+            self.context.check_access().map_err(|error| {
+                item.error(format!("bind source \"{source}\" must be absolute: {error}"))
             })?;
         }
-        let path = self.place.path(source);
+        let path = self.context.resolve_path(source);
         path.to_str().map(str::to_owned).ok_or_else(|| {
-            item.problem(format!("the path of \"{source}\" is not UTF-8: {}", path.display()))
+            item.error(format!("the path of \"{source}\" is not UTF-8: {}", path.display()))
         })
     }
 
@@ -108,11 +108,11 @@ impl<'a> Converter<'a> {
         item: &View<'a>,
         key: &str,
         mount: &mut Mount,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), Diagnostic> {
         let undefined = || {
-            item.problem(format!("undefined volume \"{key}\": declare it under volumes at the top"))
+            item.error(format!("undefined volume \"{key}\": declare it under volumes at the top"))
         };
-        let volume = self.top("volumes", key).ok_or_else(undefined)?;
+        let volume = self.top_level("volumes", key).ok_or_else(undefined)?;
         // Problems of the volume itself are reported by `volumes`.
         let text = |key: &str| volume.get(key).and_then(|view| view.text().ok());
         let pairs = |key: &str| volume.get(key).and_then(|view| view.pairs().ok());
@@ -131,12 +131,13 @@ impl<'a> Converter<'a> {
 }
 
 /// The options as `--mount` has them.
-fn fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Problem> {
+fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagnostic> {
     let kind =
-        item.get("type").ok_or_else(|| item.problem("type is required: volume, bind or tmpfs"))?;
-    let mut fields = vec![format!("target={PATH}"), option("type", kind.str()?, &kind)?];
+        item.get("type").ok_or_else(|| item.error("type is required: volume, bind or tmpfs"))?;
+    let mut fields =
+        vec![format!("target={PLACEHOLDER_PATH}"), csv_field("type", kind.str()?, &kind)?];
     if has_source {
-        fields.push(format!("source={PATH}"));
+        fields.push(format!("source={PLACEHOLDER_PATH}"));
     }
     if let Some(view) = item.get("read_only") {
         fields.push(format!("readonly={}", view.boolean()?));
@@ -145,7 +146,7 @@ fn fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Problem> {
         bind.entries()?;
         for key in ["propagation", "recursive"] {
             if let Some(view) = bind.get(key) {
-                fields.push(option(&format!("bind-{key}"), view.str()?, &view)?);
+                fields.push(csv_field(&format!("bind-{key}"), view.str()?, &view)?);
             }
         }
     }
@@ -157,7 +158,7 @@ fn fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Problem> {
     if let Some(tmpfs) = item.get("tmpfs") {
         tmpfs.entries()?;
         if let Some(view) = tmpfs.get("size") {
-            fields.push(option("tmpfs-size", view.str()?, &view)?);
+            fields.push(csv_field("tmpfs-size", view.str()?, &view)?);
         }
         if let Some(view) = tmpfs.get("mode") {
             fields.push(format!("tmpfs-mode={:o}", mode::parse(&view)?));
@@ -166,46 +167,46 @@ fn fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Problem> {
     Ok(fields)
 }
 
-fn option(key: &str, value: &str, view: &View<'_>) -> Result<String, Problem> {
+fn csv_field(key: &str, value: &str, view: &View<'_>) -> Result<String, Diagnostic> {
     if value.contains(',') {
-        Err(view.problem(format!("invalid value \"{value}\"")))
+        Err(view.error(format!("invalid value \"{value}\"")))
     } else {
         Ok(format!("{key}={value}"))
     }
 }
 
 /// `/run:size=64m,mode=1777,exec`
-fn tmpfs(item: &View<'_>) -> Result<Mount, Problem> {
+fn parse_tmpfs(item: &View<'_>) -> Result<Mount, Diagnostic> {
     let text = item.str()?;
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut fields = vec!["type=tmpfs".to_owned(), format!("target={PATH}")];
-    let mut others: Vec<String> = Vec::new();
+    let mut fields = vec!["type=tmpfs".to_owned(), format!("target={PLACEHOLDER_PATH}")];
+    let mut extra_options: Vec<String> = Vec::new();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
             None if option == "ro" => fields.push("readonly=true".into()),
             // These are the defaults, and the last option counts.
             None if ["rw", "nosuid", "nodev"].contains(&option) => {}
-            None if option == "noexec" => others.retain(|other| other != "exec"),
+            None if option == "noexec" => extra_options.retain(|other| other != "exec"),
             Some((key @ ("size" | "mode"), value)) => fields.push(format!("tmpfs-{key}={value}")),
             _ => {
                 check_tmpfs_option(option).map_err(|_| {
-                    item.problem(format!(
+                    item.error(format!(
                         "\"{text}\": \"{option}\" is not supported: want size, mode, uid, gid, \
                          exec or ro"
                     ))
                 })?;
-                others.push(option.to_owned());
+                extra_options.push(option.to_owned());
             }
         }
     }
-    let mount = parse_csv(&fields.join(",")).map_err(|error| item.problem(error))?;
+    let mount = parse_csv(&fields.join(",")).map_err(|error| item.error(error))?;
     if !target.starts_with('/') {
-        return Err(item.problem(format!("\"{text}\": the target must be an absolute path")));
+        return Err(item.error(format!("\"{text}\": the target must be an absolute path")));
     }
-    Ok(Mount { target: target.to_owned(), tmpfs_options: others, ..mount })
+    Ok(Mount { target: target.to_owned(), tmpfs_options: extra_options, ..mount })
 }
 
-fn absolute(target: &View<'_>) -> Result<String, Problem> {
+fn parse_target(target: &View<'_>) -> Result<String, Diagnostic> {
     let text = target.str()?;
     if text.starts_with('/') {
         return Ok(text.to_owned());
@@ -213,5 +214,5 @@ fn absolute(target: &View<'_>) -> Result<String, Problem> {
     let is_drive = text.contains(":/");
     let hint = "; a one-letter name reads as a Windows drive: use the long form";
     let hint = if is_drive { hint } else { "" };
-    Err(target.problem(format!("the target \"{text}\" must be an absolute path{hint}")))
+    Err(target.error(format!("the target \"{text}\" must be an absolute path{hint}")))
 }

@@ -3,7 +3,7 @@
 use swarm_api::{PortConfig, port};
 
 use super::Converter;
-use crate::problem::{Position, Problem};
+use crate::diagnostic::{Diagnostic, Position};
 use crate::view::View;
 
 /// A publish mode that some manuals name; it is the default one.
@@ -13,7 +13,7 @@ const OVERLAY: &str = "overlay";
 pub struct PublishedPort {
     /// Path of the service: `services.web`.
     service: String,
-    at: Position,
+    position: Position,
     port: PortConfig,
 }
 
@@ -23,10 +23,14 @@ impl<'a> Converter<'a> {
         let mut ports = Vec::new();
         for item in self.report.list(service, "ports") {
             if let Some(mode) = item.get("mode").filter(|mode| mode.str() == Ok(OVERLAY)) {
-                self.report.warn(&mode.node.at, &mode.path, "\"overlay\" is taken for ingress");
+                self.report.warn(
+                    &mode.node.position,
+                    &mode.path,
+                    "\"overlay\" is taken for ingress",
+                );
             }
-            for port in self.report.keep(read(&item)).unwrap_or_default() {
-                self.refuse_conflict(service, &item, &port);
+            for port in self.report.record(parse_port(&item)).unwrap_or_default() {
+                self.check_conflict(service, &item, &port);
                 ports.push(port);
             }
         }
@@ -35,35 +39,40 @@ impl<'a> Converter<'a> {
     }
 
     /// Refuses a port that this or another service of the file has already.
-    fn refuse_conflict(&mut self, service: &View<'a>, item: &View<'a>, port: &PortConfig) {
+    fn check_conflict(&mut self, service: &View<'a>, item: &View<'a>, port: &PortConfig) {
         if port.published == 0 {
             return;
         }
-        let at = &item.node.at;
-        let same_number = self.published.entry((port.published, port.protocol)).or_default();
+        let position = &item.node.position;
+        let same_number = self.published_ports.entry((port.published, port.protocol)).or_default();
         let conflict = same_number.iter().find(|other| {
-            let conflicts = if other.service == service.path { port::meet } else { port::exclude };
+            let conflicts = if other.service == service.path {
+                port::conflicts_on_host
+            } else {
+                port::conflicts_in_cluster
+            };
             conflicts(&other.port, port)
         });
         // A range is one item with many ports, the first of which says enough.
-        let is_told =
-            || self.report.problems.last().is_some_and(|last| last.at.as_ref() == Some(at));
+        let already_reported = || {
+            self.report.errors.last().is_some_and(|last| last.position.as_ref() == Some(position))
+        };
         if let Some(other) = conflict
-            && !is_told()
+            && !already_reported()
         {
             let (number, protocol) = (port.published, port::protocol_name(port.protocol()));
-            self.report.problems.push(item.problem(format!(
+            self.report.errors.push(item.error(format!(
                 "port {number}/{protocol} is published by {} already ({}): publish another one",
-                other.service, other.at
+                other.service, other.position
             )));
         }
-        let (service, at, port) = (service.path.clone(), at.clone(), port.clone());
-        same_number.push(PublishedPort { service, at, port });
+        let (service, position, port) = (service.path.clone(), position.clone(), port.clone());
+        same_number.push(PublishedPort { service, position, port });
     }
 }
 
 /// One port, or one for each number of a published range.
-fn read(item: &View<'_>) -> Result<Vec<PortConfig>, Problem> {
+fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     item.entries()?;
     let mut fields = Vec::new();
     for key in ["target", "published", "protocol", "mode", "host_ip", "x-proxy"] {
@@ -77,17 +86,17 @@ fn read(item: &View<'_>) -> Result<Vec<PortConfig>, Problem> {
             continue;
         }
         if value.contains(',') {
-            return Err(view.problem(format!("invalid value \"{value}\"")));
+            return Err(view.error(format!("invalid value \"{value}\"")));
         }
         fields.push(format!("{}={value}", key.trim_start_matches("x-")));
     }
     if item.get("target").is_none() {
-        return Err(item.problem("target is required"));
+        return Err(item.error("target is required"));
     }
-    let mut port = port::parse_long(&fields.join(",")).map_err(|error| item.problem(error))?;
+    let mut port = port::parse_long(&fields.join(",")).map_err(|error| item.error(error))?;
     port.name = item.get("name").map(|name| name.text()).transpose()?.unwrap_or_default();
     let range = item.get("published").filter(|view| view.str().is_ok_and(|s| s.contains('-')));
     let Some(range) = range else { return Ok(vec![port]) };
-    let numbers = range.parsed(port::parse_published)?;
+    let numbers = range.parse_with(port::parse_published)?;
     Ok(numbers.map(|number| PortConfig { published: number.into(), ..port.clone() }).collect())
 }

@@ -8,42 +8,44 @@ use swarm_api::{
 };
 
 use super::Converter;
+use crate::diagnostic::Position;
 use crate::node::{Entry, Node, Value};
-use crate::problem::Position;
 use crate::stack::{IMAGE_LABEL, NAMESPACE_LABEL, StackService};
 use crate::view::View;
 
 /// An empty section, in place of one that a service does not have.
-static NOTHING: LazyLock<Node> =
+static EMPTY_SECTION: LazyLock<Node> =
     LazyLock::new(|| Node::new(Value::Null, &Position { file: "".into(), line: 1, column: 1 }));
 
 impl<'a> Converter<'a> {
     /// Sorted by key.
     pub fn services(&mut self) -> Vec<StackService> {
         let mut services: Vec<StackService> = Vec::new();
-        self.awaited = self.awaited();
+        self.completion_deps = self.find_completion_deps();
         for (entry, view) in self.report.map(&self.root.clone(), "services") {
-            if self.report.keep(view.entries()).is_some() {
+            if self.report.record(view.entries()).is_some() {
                 services.push(self.service(entry, &view));
             }
         }
         services.sort_by(|a, b| a.key.cmp(&b.key));
-        self.in_order(services)
+        self.sort_by_dependencies(services)
     }
 
     fn service(&mut self, entry: &'a Entry, view: &View<'a>) -> StackService {
-        let full = super::scoped_name(self.stack, &entry.key, None);
-        if let Err(error) = name::service(&full) {
-            self.wrong(entry, view, error);
+        let full_name = super::scoped_name(self.stack, &entry.key, None);
+        if let Err(error) = name::validate_service(&full_name) {
+            self.report_error(entry, view, error);
         }
         let build = self.build(view);
         if view.get("image").is_none() && build.is_none() {
-            self.wrong(entry, view, "no image specified: name one with image");
+            self.report_error(entry, view, "no image specified: name one with image");
         }
-        let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &NOTHING));
-        self.report.keep(deploy.entries());
+        let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &EMPTY_SECTION));
+        self.report.record(deploy.entries());
         let mut task = self.task(entry, view, &deploy);
-        if let Some(container) = task.container.as_mut().filter(|it| it.image.is_empty()) {
+        if let Some(container) =
+            task.container.as_mut().filter(|container| container.image.is_empty())
+        {
             // As `compose build` calls it.
             container.image = format!("{}-{}", self.stack, entry.key).to_lowercase();
         }
@@ -52,19 +54,20 @@ impl<'a> Converter<'a> {
         labels.insert(IMAGE_LABEL.to_owned(), image);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         let is_scheduled = deploy.get("x-schedule").is_some();
-        let mode = self.mode(view, &deploy, is_scheduled || self.awaited.contains(&entry.key));
+        let mode =
+            self.mode(view, &deploy, is_scheduled || self.completion_deps.contains(&entry.key));
         let is_job = matches!(mode, Mode::ReplicatedJob(_) | Mode::GlobalJob(_));
         let mut spec = ServiceSpec {
-            annotations: Some(Annotations { name: full, labels }),
+            annotations: Some(Annotations { name: full_name, labels }),
             task: Some(task),
             mode: Some(mode),
-            update: self.update(&deploy, "update_config", is_job),
-            rollback: self.update(&deploy, "rollback_config", is_job),
+            update: self.update_config(&deploy, "update_config", is_job),
+            rollback: self.update_config(&deploy, "rollback_config", is_job),
             endpoint: Some(self.endpoint(view, &deploy)),
             depends_on: self.dependencies(view),
             ..ServiceSpec::default()
         };
-        self.extend(&deploy, &mut spec);
+        self.apply_extensions(&deploy, &mut spec);
         StackService { key: entry.key.clone(), spec, build }
     }
 
@@ -72,7 +75,7 @@ impl<'a> Converter<'a> {
         TaskSpec {
             container: Some(self.container(view)),
             resources: self.resources(deploy),
-            restart: self.restart(view, deploy),
+            restart: self.restart_policy(view, deploy),
             placement: self.placement(view, deploy),
             log_driver: self.logging(view),
             networks: self.attachments(entry, view),
@@ -84,35 +87,39 @@ impl<'a> Converter<'a> {
     fn endpoint(&mut self, view: &View<'a>, deploy: &View<'a>) -> EndpointSpec {
         let mode = self.endpoint_mode(deploy);
         let mut ports = self.ports(view);
-        let mode_of_node = view.get("network_mode").filter(|_| view.get("networks").is_none());
-        if mode_of_node.is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "host"))
+        let network_mode = view.get("network_mode").filter(|_| view.get("networks").is_none());
+        if network_mode.is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "host"))
             && !ports.is_empty()
         {
             let message = "ports are discarded: the container has its node's own";
-            self.report.warn(&view.node.at, &format!("{}.ports", view.path), message);
+            self.report.warn(&view.node.position, &format!("{}.ports", view.path), message);
             ports.clear();
         }
         let ingress = ports.iter().any(|port| port.mode() == PublishMode::Ingress);
         if mode == EndpointMode::Dnsrr && ingress {
             let message = "a port published with ingress mode can't be used with dnsrr mode: \
                            publish it with mode: host";
-            self.report.problems.push(deploy.problem(message));
+            self.report.errors.push(deploy.error(message));
         }
         EndpointSpec { mode: mode.into(), ports, ..EndpointSpec::default() }
     }
 
     fn logging(&mut self, service: &View<'a>) -> Option<LogDriver> {
         let view = service.get("logging")?;
-        self.report.keep(view.entries())?;
+        self.report.record(view.entries())?;
         let driver = LogDriver {
             name: self.report.field(&view, "driver", View::text).unwrap_or_default(),
             options: self.report.field(&view, "options", View::pairs).unwrap_or_default(),
         };
         if let Err(error) = log_driver::check(&driver) {
-            self.report.problems.push(view.problem(error));
+            self.report.errors.push(view.error(error));
         }
-        for option in log_driver::without_effect(&driver) {
-            self.report.warn(&view.node.at, &view.path, format!("the option {option} is ignored"));
+        for option in log_driver::ignored_options(&driver) {
+            self.report.warn(
+                &view.node.position,
+                &view.path,
+                format!("the option {option} is ignored"),
+            );
         }
         Some(driver)
     }

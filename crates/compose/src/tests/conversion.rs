@@ -10,7 +10,7 @@ use swarm_api::{
 use super::*;
 
 #[test]
-fn names_labels_and_aliases_are_the_stacks() {
+fn scopes_names_labels_and_aliases_to_stack() {
     let stack = load_text(&with_lines(
         "labels: [x=y]\ndeploy: {labels: {a: b}}\nnetworks: [front, outside, host]",
     ))
@@ -31,7 +31,7 @@ fn names_labels_and_aliases_are_the_stacks() {
 }
 
 #[test]
-fn networks_keep_the_order_of_the_file_behind_the_stack_s_own() {
+fn orders_stack_networks_before_external_networks() {
     let text = "services: {web: {image: i, networks: [zoo, outside, bar, alpha]}}\n\
                 networks: {alpha: {}, bar: {}, zoo: {external: true}, outside: {external: true}}";
     let stack = load_text(text).unwrap();
@@ -41,21 +41,21 @@ fn networks_keep_the_order_of_the_file_behind_the_stack_s_own() {
 }
 
 #[test]
-fn only_networks_in_use_are_made_and_the_default_if_none_is_named() {
+fn creates_only_used_networks_or_default() {
     let stack = load_text(&with_lines("")).unwrap();
-    let shown: Vec<_> = stack.networks.iter().map(|n| (n.key.as_str(), n.name.as_str())).collect();
-    assert_eq!(shown, [("default", "shop_default")]);
+    let actual: Vec<_> = stack.networks.iter().map(|n| (n.key.as_str(), n.name.as_str())).collect();
+    assert_eq!(actual, [("default", "shop_default")]);
     assert_eq!(stack.networks[0].spec.driver, "overlay");
     let labels = &stack.networks[0].spec.annotations.as_ref().unwrap().labels;
     assert_eq!(labels[NAMESPACE_LABEL], "shop");
     let stack = load_text(&with_lines("networks: {front: {}, outside: {}}")).unwrap();
-    let shown: Vec<_> = stack.networks.iter().map(|n| (n.name.as_str(), n.external)).collect();
-    assert_eq!(shown, [("shop_front", false), ("real", true)]);
+    let actual: Vec<_> = stack.networks.iter().map(|n| (n.name.as_str(), n.external)).collect();
+    assert_eq!(actual, [("shop_front", false), ("real", true)]);
 }
 
 /// `{"stack": "shop", "network": "back"}` and its kin are cases of the format's conformance suite.
 #[test]
-fn an_object_has_its_own_name_or_the_stacks() {
+fn explicit_name_overrides_stack_prefix() {
     assert_eq!(scoped_name("shop", "back", None), "shop_back");
     assert_eq!(scoped_name("shop", "back", Some("real")), "real");
     let stack = load_text(&with_lines("")).unwrap();
@@ -65,7 +65,7 @@ fn an_object_has_its_own_name_or_the_stacks() {
 }
 
 #[test]
-fn every_form_of_a_mount_is_converted() {
+fn converts_all_mount_forms() {
     let data = |target: &str| Mount {
         source: "shop_data".into(),
         target: target.into(),
@@ -73,48 +73,48 @@ fn every_form_of_a_mount_is_converted() {
         volume_labels: [("a".into(), "b".into()), (NAMESPACE_LABEL.into(), "shop".into())].into(),
         ..Mount::default()
     };
-    let of = |kind: Type, source: &str, target: &str| Mount {
+    let mount = |kind: Type, source: &str, target: &str| Mount {
         r#type: kind.into(),
         source: source.into(),
         target: target.into(),
         ..Mount::default()
     };
-    for (lines, want) in [
+    for (lines, expected) in [
         ("volumes: ['data:/d']", data("/d")),
         ("volumes: ['data:/d:ro']", Mount { read_only: true, ..data("/d") }),
         ("volumes: [{type: volume, source: data, target: '/a,b'}]", data("/a,b")),
         (
             "volumes: ['kept:/k:nocopy']",
-            Mount { volume_nocopy: true, ..of(Type::Volume, "kept", "/k") },
+            Mount { volume_nocopy: true, ..mount(Type::Volume, "kept", "/k") },
         ),
-        ("volumes: ['/anonymous']", of(Type::Volume, "", "/anonymous")),
+        ("volumes: ['/anonymous']", mount(Type::Volume, "", "/anonymous")),
         (
             "volumes: ['/s:/t:slave']",
-            Mount { bind_propagation: "slave".into(), ..of(Type::Bind, "/s", "/t") },
+            Mount { bind_propagation: "slave".into(), ..mount(Type::Bind, "/s", "/t") },
         ),
-        ("volumes: ['~/s:/t']", of(Type::Bind, "/s", "/t")),
-        ("tmpfs: /run", of(Type::Tmpfs, "", "/run")),
+        ("volumes: ['~/s:/t']", mount(Type::Bind, "/s", "/t")),
+        ("tmpfs: /run", mount(Type::Tmpfs, "", "/run")),
         (
             "tmpfs: ['/run:size=64m,mode=1777,ro']",
             Mount {
                 tmpfs_size_bytes: 64 << 20,
                 tmpfs_mode: 0o1777,
                 read_only: true,
-                ..of(Type::Tmpfs, "", "/run")
+                ..mount(Type::Tmpfs, "", "/run")
             },
         ),
         (
             "volumes: [{type: tmpfs, target: /t, tmpfs: {size: 1024, mode: 01777}}]",
-            Mount { tmpfs_size_bytes: 1024, tmpfs_mode: 0o1777, ..of(Type::Tmpfs, "", "/t") },
+            Mount { tmpfs_size_bytes: 1024, tmpfs_mode: 0o1777, ..mount(Type::Tmpfs, "", "/t") },
         ),
     ] {
-        assert_eq!(container(lines).mounts, [want], "{lines}");
+        assert_eq!(container(lines).mounts, [expected], "{lines}");
     }
 }
 
 #[test]
-fn every_form_of_a_port_is_converted() {
-    for (lines, want) in [
+fn converts_all_port_forms() {
+    for (lines, expected) in [
         ("ports: [80]", vec![(0, 80, "tcp", 0)]),
         ("ports: ['8080:80']", vec![(8080, 80, "tcp", 0)]),
         ("ports: ['8080-8081:80-81/udp']", vec![(8080, 80, "udp", 0), (8081, 81, "udp", 0)]),
@@ -126,24 +126,24 @@ fn every_form_of_a_port_is_converted() {
         ("ports: [{target: 80, published: 0, protocol: sctp}]", vec![(0, 80, "sctp", 0)]),
     ] {
         let ports = service(lines).endpoint.unwrap().ports;
-        let shown: Vec<_> = ports
+        let actual: Vec<_> = ports
             .iter()
             .map(|p| (p.published, p.target, swarm_api::port::protocol_name(p.protocol()), p.mode))
             .collect();
-        assert_eq!(shown, want, "{lines}");
+        assert_eq!(actual, expected, "{lines}");
     }
 }
 
 #[test]
-fn references_have_names_targets_and_modes() {
-    let shown = |lines: &str| {
+fn converts_reference_names_targets_and_modes() {
+    let describe = |lines: &str| {
         let container = container(lines);
         let secrets = container.secrets.into_iter().map(|s| (s.secret_name, s.file.unwrap()));
         let configs = container.configs.into_iter().map(|c| (c.config_name, c.file.unwrap()));
         let (name, file) = secrets.chain(configs).next().unwrap();
         format!("{name} {} {}:{} {:o}", file.name, file.uid, file.gid, file.mode)
     };
-    for (lines, want) in [
+    for (lines, expected) in [
         ("secrets: [key]", "key key 0:0 444"),
         ("configs: [conf]", "shop_conf conf 0:0 444"),
         ("configs: [{source: named, target: /etc/c}]", "real-conf /etc/c 0:0 444"),
@@ -152,7 +152,7 @@ fn references_have_names_targets_and_modes() {
         ("secrets: [{source: key, mode: '440'}]", "key key 0:0 440"),
         ("secrets: [{source: key, mode: 288}]", "key key 0:0 440"),
     ] {
-        assert_eq!(shown(lines), want, "{lines}");
+        assert_eq!(describe(lines), expected, "{lines}");
     }
     let stack = load_text(&with_lines("secrets: [{source: key, mode: 440}]")).unwrap();
     assert_eq!(
@@ -163,7 +163,7 @@ fn references_have_names_targets_and_modes() {
 }
 
 #[test]
-fn the_process_is_as_the_file_says() {
+fn converts_process_settings() {
     let spec = container(
         "entrypoint: sh -c 'a b'\ncommand: [x, \"y z\"]\nextra_hosts: {h: 1.2.3.4, six: '::1'}\n\
          ulimits: {nofile: 5}\nstop_grace_period: 1m30s\nenvironment: {B: 2, A: , TAG: , C: true}\n\
@@ -182,7 +182,7 @@ fn the_process_is_as_the_file_says() {
 }
 
 #[test]
-fn an_empty_entrypoint_clears_that_of_the_image() {
+fn empty_entrypoint_clears_image_entrypoint() {
     for text in ["entrypoint: \"\"", "entrypoint: []", "entrypoint: [\"\"]"] {
         let spec = container(&format!("{text}\ncommand: [ls, -l]\n"));
         assert_eq!(
@@ -193,15 +193,15 @@ fn an_empty_entrypoint_clears_that_of_the_image() {
 }
 
 #[test]
-fn a_health_check_is_a_command_a_text_or_none() {
-    for (lines, want) in [
+fn converts_all_healthcheck_forms() {
+    for (lines, expected) in [
         ("healthcheck: {test: curl x}", vec!["CMD-SHELL", "curl x"]),
         ("healthcheck: {test: [CMD, curl, x]}", vec!["CMD", "curl", "x"]),
         ("healthcheck: {test: [NONE]}", vec!["NONE"]),
         ("healthcheck: {disable: true}", vec!["NONE"]),
         ("healthcheck: {interval: 1s}", vec![]),
     ] {
-        assert_eq!(container(lines).healthcheck.unwrap().test, want, "{lines}");
+        assert_eq!(container(lines).healthcheck.unwrap().test, expected, "{lines}");
     }
     assert!(
         errors("healthcheck: {test: a, disable: true}").ends_with("can't be set at the same time")
@@ -211,7 +211,7 @@ fn a_health_check_is_a_command_a_text_or_none() {
 
 /// `cap_add: [ALL, CAP_NET_ADMIN]` is a case of the format's conformance suite.
 #[test]
-fn capabilities_come_to_what_they_mean() {
+fn normalizes_capabilities() {
     for (lines, add, drop) in [
         ("cap_add: [ALL, CAP_NET_ADMIN]", vec!["ALL"], vec![]),
         ("cap_add: [net_admin, CHOWN]", vec!["CAP_CHOWN", "CAP_NET_ADMIN"], vec![]),
@@ -224,12 +224,13 @@ fn capabilities_come_to_what_they_mean() {
 }
 
 #[test]
-fn security_options_are_read_with_the_profile_that_they_name() {
+fn parses_security_options_and_loads_seccomp_profile() {
     let dir = tempfile::tempdir().unwrap();
     let profile = dir.path().join("p.json");
     std::fs::write(&profile, r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#).unwrap();
-    let shown = profile.display();
-    let spec = container(&format!("security_opt: [no-new-privileges:true, seccomp:{shown}]"));
+    let profile_path = profile.display();
+    let spec =
+        container(&format!("security_opt: [no-new-privileges:true, seccomp:{profile_path}]"));
     let privileges = spec.privileges.unwrap();
     assert!(privileges.no_new_privileges);
     assert!(privileges.seccomp.unwrap().profile.contains("SCMP_ACT_ALLOW"));
@@ -238,24 +239,24 @@ fn security_options_are_read_with_the_profile_that_they_name() {
 }
 
 #[test]
-fn each_service_that_loosens_its_confinement_is_told_in_one_line() {
+fn warns_once_per_service_about_reduced_isolation() {
     let warnings = |lines: &str| load_text(&with_lines(lines)).unwrap().warnings;
     let text = "security_opt: ['seccomp=unconfined', 'apparmor:unconfined']\nuserns_mode: host";
-    let said = "services.web: the service is less confined than others: seccomp=unconfined, \
+    let expected = "services.web: the service is less confined than others: seccomp=unconfined, \
                 apparmor=unconfined, userns_mode: host";
-    let found = warnings(text);
-    assert!(found.len() == 1 && found[0].ends_with(said), "{found:?}");
+    let actual = warnings(text);
+    assert!(actual.len() == 1 && actual[0].ends_with(expected), "{actual:?}");
     assert_eq!(warnings("security_opt: [no-new-privileges]\nuserns_mode: private"), [""; 0]);
 }
 
-fn as_strings(texts: Vec<&str>) -> Vec<String> {
-    texts.into_iter().map(str::to_owned).collect()
+fn as_strings(values: Vec<&str>) -> Vec<String> {
+    values.into_iter().map(str::to_owned).collect()
 }
 
 /// `restart: "no"` is a case of the format's conformance suite.
 #[test]
-fn restart_maps_as_docker_maps_it() {
-    for (lines, want) in [
+fn restart_mapping_matches_docker() {
+    for (lines, expected) in [
         ("", None),
         ("restart: 'no'", None),
         ("restart: always", Some((RestartCondition::Any, 0))),
@@ -269,14 +270,14 @@ fn restart_maps_as_docker_maps_it() {
         ("deploy: {restart_policy: {max_attempts: 2}}", Some((RestartCondition::Any, 2))),
     ] {
         let policy = service(lines).task.unwrap().restart;
-        assert_eq!(policy.map(|p| (p.condition(), p.max_attempts)), want, "{lines}");
+        assert_eq!(policy.map(|p| (p.condition(), p.max_attempts)), expected, "{lines}");
     }
-    let warned = load_text(&with_lines("restart: no")).unwrap().warnings;
-    assert!(warned[0].contains("deploy.restart_policy.condition: none"), "{warned:?}");
+    let warnings = load_text(&with_lines("restart: no")).unwrap().warnings;
+    assert!(warnings[0].contains("deploy.restart_policy.condition: none"), "{warnings:?}");
 }
 
 #[test]
-fn modes_and_replicas() {
+fn converts_modes_and_replicas() {
     let replicas = |lines: &str| match service(lines).mode {
         Some(Mode::Replicated(mode)) => Some(mode.replicas),
         _ => None,
@@ -290,7 +291,7 @@ fn modes_and_replicas() {
 }
 
 #[test]
-fn jobs_run_as_many_tasks_as_there_are_replicas() {
+fn replicas_set_job_concurrency_and_completions() {
     let job =
         |max_concurrent| ReplicatedJobMode { max_concurrent, total_completions: max_concurrent };
     let mode = |lines: &str| service(lines).mode;
@@ -301,7 +302,7 @@ fn jobs_run_as_many_tasks_as_there_are_replicas() {
 }
 
 #[test]
-fn services_come_after_those_that_they_depend_on() {
+fn sorts_services_after_their_dependencies() {
     let text = "services:
   app: {image: i, depends_on: {migrate: {condition: service_completed_successfully}, cache: }}
   cache: {image: i, depends_on: [db]}
@@ -311,7 +312,7 @@ fn services_come_after_those_that_they_depend_on() {
     let stack = load_text(text).unwrap();
     let keys: Vec<&str> = stack.services.iter().map(|s| s.key.as_str()).collect();
     assert_eq!(keys, ["db", "cache", "migrate", "app"]);
-    let waits: Vec<(String, DependencyCondition)> = stack.services[3]
+    let dependencies: Vec<(String, DependencyCondition)> = stack.services[3]
         .spec
         .depends_on
         .iter()
@@ -321,19 +322,19 @@ fn services_come_after_those_that_they_depend_on() {
         ("shop_migrate".to_owned(), DependencyCondition::ServiceCompleted),
         ("shop_cache".to_owned(), DependencyCondition::ServiceStarted),
     ];
-    assert_eq!(waits, expected);
+    assert_eq!(dependencies, expected);
     // What others wait for to complete does not run for ever.
     assert!(matches!(stack.services[2].spec.mode, Some(Mode::ReplicatedJob(_))));
 }
 
 #[test]
-fn dependencies_that_cannot_be_met_are_refused() {
+fn rejects_unsatisfiable_dependencies() {
     assert!(errors("depends_on: [web]").contains("depends_on leads in a circle: web"));
     assert!(errors("depends_on: {web: {condition: ready}}").contains("must be one of"));
 }
 
 #[test]
-fn an_update_replaces_one_task_at_a_time_unless_told_otherwise() {
+fn update_parallelism_defaults_to_one() {
     let update = service("deploy: {update_config: {delay: 1s}}").update.unwrap();
     assert_eq!(update.parallelism, 1);
     let update = service("deploy: {update_config: {parallelism: 0}}").update.unwrap();
@@ -345,41 +346,41 @@ fn an_update_replaces_one_task_at_a_time_unless_told_otherwise() {
 }
 
 #[test]
-fn the_demo_loads_without_a_problem() {
+fn demo_stack_loads_successfully() {
     let demo = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy/demo/compose.yaml");
     let stack = load(&[Source::File(demo)], &BTreeMap::new(), "demo").unwrap();
     assert!(!stack.services.is_empty());
 }
 
-fn deployed(deploy: &str) -> Result<ServiceSpec, String> {
+fn load_deploy(deploy: &str) -> Result<ServiceSpec, String> {
     let stack = load_text(&with_lines(&format!("deploy: {{{deploy}}}")));
     stack.map(|mut stack| stack.services.remove(0).spec).map_err(|error| error.to_string())
 }
 
 #[test]
-fn what_the_specification_has_no_key_for_stands_under_deploy() {
-    let nightly = deployed("x-schedule: 30 2 * * *").unwrap();
+fn converts_deploy_extension_keys() {
+    let nightly = load_deploy("x-schedule: 30 2 * * *").unwrap();
     assert!(matches!(nightly.mode, Some(Mode::ReplicatedJob(_))), "{:?}", nightly.mode);
     let cron = "30 2 * * *".to_owned();
     assert_eq!(nightly.schedule, Some(Schedule { cron: cron.clone(), ..Schedule::default() }));
     let long = "x-schedule: {cron: 30 2 * * *, timezone: UTC, concurrency: replace, history: 3}";
-    let schedule = deployed(long).unwrap().schedule.unwrap();
+    let schedule = load_deploy(long).unwrap().schedule.unwrap();
     let concurrency = Concurrency::Replace.into();
-    let expected = Schedule { cron, timezone: "UTC".into(), concurrency, history: 3 };
+    let expected = Schedule { cron, timezone: "UTC".into(), concurrency, history_limit: 3 };
     assert_eq!(schedule, expected);
-    let scaled = deployed("x-autoscale: {min: 2, max: 10, cpu: 70%, cooldown: 30s}").unwrap();
+    let scaled = load_deploy("x-autoscale: {min: 2, max: 10, cpu: 70%, cooldown: 30s}").unwrap();
     let rule = scaled.autoscale.unwrap();
     assert_eq!((rule.min, rule.max, rule.cpu_percent), (2, 10, 70));
     assert_eq!(rule.cooldown.unwrap().seconds, 30);
     assert_eq!(scaled.mode, Some(Mode::Replicated(ReplicatedMode { replicas: 2 })));
-    let single = deployed("x-singleton: true, x-priority: 5").unwrap();
+    let single = load_deploy("x-singleton: true, x-priority: 5").unwrap();
     assert!(single.task.unwrap().singleton);
     assert_eq!(single.priority, 5);
 }
 
 #[test]
-fn settings_of_this_cluster_are_checked_as_all_others_are() {
-    for (deploy, part) in [
+fn validates_deploy_extension_keys() {
+    for (deploy, expected) in [
         ("mode: global, x-schedule: 1 * * * *", "x-schedule can only be used with replicated-job"),
         ("x-schedule: {timezone: UTC}", "x-schedule: cron is required"),
         ("x-schedule: {cron: 1 * * * *, concurrency: both}", "must be one of forbid, allow"),
@@ -390,19 +391,19 @@ fn settings_of_this_cluster_are_checked_as_all_others_are() {
         ("mode: global, x-autoscale: {max: 3, cpu: 70%}", "can only be used with replicated mode"),
         ("x-priority: high", "must be a whole number from -2147483648 to 2147483647, not \"high\""),
     ] {
-        let error = deployed(deploy).unwrap_err();
-        assert!(error.contains(part), "{deploy}: {error}");
+        let error = load_deploy(deploy).unwrap_err();
+        assert!(error.contains(expected), "{deploy}: {error}");
     }
 }
 
 #[test]
-fn ten_thousand_services_that_wait_for_each_other_take_no_time() {
+fn long_dependency_chain_loads_quickly() {
     let mut text = "services:\n  s10000: {image: i}\n".to_owned();
     for n in 0..10_000 {
         text.push_str(&format!("  s{n}: {{image: i, depends_on: [s{}]}}\n", n + 1));
     }
-    let begun = std::time::Instant::now();
+    let start = std::time::Instant::now();
     let stack = load_text(&text).unwrap();
     assert_eq!((stack.services[0].key.as_str(), stack.services.len()), ("s10000", 10_001));
-    assert!(begun.elapsed().as_secs() < 20, "{:?}", begun.elapsed());
+    assert!(start.elapsed().as_secs() < 20, "{:?}", start.elapsed());
 }

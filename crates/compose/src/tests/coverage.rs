@@ -9,30 +9,33 @@ use crate::node::Entry;
 const SAMPLE: &str = include_str!("sample.yaml");
 
 /// Keys that can only say what is so anyway; a wrong value is still refused.
-const ONE_VALUE: [&str; 3] =
+const DEFAULT_ONLY_KEYS: [&str; 3] =
     ["networks.*.driver", "networks.*.ipam.driver", "networks.*.enable_ipv4"];
 
 /// Where an entry stands: indexes into maps and lists.
-type Steps = Vec<usize>;
+type IndexPath = Vec<usize>;
 
-fn walk(node: &Node, pattern: &str, steps: &Steps, found: &mut Vec<(String, Steps)>) {
-    if !table::has_children(pattern) {
+fn walk(node: &Node, pattern: &str, steps: &IndexPath, locations: &mut Vec<(String, IndexPath)>) {
+    if !schema::has_children(pattern) {
         return;
     }
     let step = |index| [steps.as_slice(), &[index]].concat();
     match &node.value {
         Value::Map(entries) => {
             for (index, Entry { key, node, .. }) in entries.iter().enumerate() {
-                let any = view::joined(pattern, "*");
-                let pattern =
-                    if table::find(&any).is_some() { any } else { view::joined(pattern, key) };
-                found.push((pattern.clone(), step(index)));
-                walk(node, &pattern, &step(index), found);
+                let wildcard = view::join_path(pattern, "*");
+                let pattern = if schema::find(&wildcard).is_some() {
+                    wildcard
+                } else {
+                    view::join_path(pattern, key)
+                };
+                locations.push((pattern.clone(), step(index)));
+                walk(node, &pattern, &step(index), locations);
             }
         }
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
-                walk(item, &view::joined(pattern, "[]"), &step(index), found);
+                walk(item, &view::join_path(pattern, "[]"), &step(index), locations);
             }
         }
         _ => {}
@@ -40,57 +43,61 @@ fn walk(node: &Node, pattern: &str, steps: &Steps, found: &mut Vec<(String, Step
 }
 
 /// Changes the entry at `steps`.
-fn change(node: &mut Node, steps: &[usize], act: &dyn Fn(&mut Vec<Entry>, usize)) {
+fn edit_entry(node: &mut Node, steps: &[usize], edit: &dyn Fn(&mut Vec<Entry>, usize)) {
     match (&mut node.value, steps) {
-        (Value::Map(entries), [index]) => act(entries, *index),
+        (Value::Map(entries), [index]) => edit(entries, *index),
         (Value::Map(entries), [index, rest @ ..]) => {
-            change(&mut entries[*index].node, rest, act);
+            edit_entry(&mut entries[*index].node, rest, edit);
         }
-        (Value::List(items), [index, rest @ ..]) => change(&mut items[*index], rest, act),
+        (Value::List(items), [index, rest @ ..]) => edit_entry(&mut items[*index], rest, edit),
         _ => panic!("no such entry: {steps:?}"),
     }
 }
 
 /// As `load` does from the tree on: parsing hundreds of variants is what would take the time.
-fn load_node(place: &Place, node: &Node) -> Result<Stack, ComposeErrors> {
+fn load_node(context: &LoadContext, node: &Node) -> Result<Stack, ComposeErrors> {
     let mut report = Report::default();
     let mut root = node.clone();
     check::check(&root, &mut report);
-    shape::reshape(&mut root, &mut Shaper { report: &mut report, variables: false });
-    let stack = convert::convert(&root, "shop", place, &mut report);
+    normalize::normalize(&mut root, &mut Normalizer { report: &mut report, keep_variables: false });
+    let stack = convert::convert(&root, "shop", context, &mut report);
     report.finish(stack).map(|(stack, warnings)| Stack { warnings, ..stack })
 }
 
 #[test]
-fn every_supported_key_has_an_effect_and_refuses_nonsense() {
-    let folder = Folder::new(&[("some.env", "A='1'\n"), ("some.labels", "l=1\n"), ("data", "d")]);
+fn supported_keys_take_effect_and_reject_invalid_values() {
+    let dir = TestDir::new(&[("some.env", "A='1'\n"), ("some.labels", "l=1\n"), ("data", "d")]);
     let env = [("VAR".to_owned(), "v".to_owned())].into();
-    let source = Source::File(folder.path("c.yaml"));
-    let place = Place::new(&[source], &env, &mut Report::default()).unwrap();
+    let source = Source::File(dir.path("c.yaml"));
+    let context = LoadContext::new(&[source], &env, &mut Report::default()).unwrap();
     let sample = yaml::parse(&"sample".into(), SAMPLE).unwrap();
-    let whole = load_node(&place, &sample).unwrap_or_else(|errors| panic!("{errors}"));
-    let mut found = Vec::new();
-    walk(&sample, "", &Vec::new(), &mut found);
+    let baseline = load_node(&context, &sample).unwrap_or_else(|errors| panic!("{errors}"));
+    let mut locations = Vec::new();
+    walk(&sample, "", &Vec::new(), &mut locations);
     let mut effective = BTreeSet::new();
-    for (pattern, steps) in &found {
+    for (pattern, steps) in &locations {
         let mut without = sample.clone();
-        change(&mut without, steps, &|entries, index| {
+        edit_entry(&mut without, steps, &|entries, index| {
             entries.remove(index);
         });
-        if load_node(&place, &without).ok().as_ref() != Some(&whole) {
+        if load_node(&context, &without).ok().as_ref() != Some(&baseline) {
             effective.insert(pattern.as_str());
         }
         let mut broken = sample.clone();
-        change(&mut broken, steps, &|entries, index| {
-            let at = entries[index].at.clone();
-            let inner = Node::new(Value::List(vec![Node::text("x", &at)]), &at);
-            entries[index].node = Node::new(Value::List(vec![inner]), &at);
+        edit_entry(&mut broken, steps, &|entries, index| {
+            let position = entries[index].position.clone();
+            let inner = Node::new(Value::List(vec![Node::text("x", &position)]), &position);
+            entries[index].node = Node::new(Value::List(vec![inner]), &position);
         });
-        assert!(load_node(&place, &broken).is_err(), "{pattern} takes [[x]]");
+        assert!(load_node(&context, &broken).is_err(), "{pattern} takes [[x]]");
     }
     for key in keys().filter(|key| key.status == Status::Supported) {
-        assert!(found.iter().any(|(pattern, _)| pattern == key.path), "{} is missing", key.path);
-        let has_effect = effective.contains(key.path) || ONE_VALUE.contains(&key.path);
+        assert!(
+            locations.iter().any(|(pattern, _)| pattern == key.path),
+            "{} is missing",
+            key.path
+        );
+        let has_effect = effective.contains(key.path) || DEFAULT_ONLY_KEYS.contains(&key.path);
         assert!(has_effect, "{} has no effect", key.path);
     }
 }

@@ -3,13 +3,13 @@
 use super::*;
 
 /// `errors` of the lines, which must be this one.
-fn assert_one(lines: &str, want: &str) {
-    assert_eq!(errors(lines), want, "{lines}");
+fn assert_error(lines: &str, expected: &str) {
+    assert_eq!(errors(lines), expected, "{lines}");
 }
 
 #[test]
-fn values_of_the_wrong_kind_are_refused_where_they_stand() {
-    for (lines, want) in [
+fn rejects_wrong_value_types_with_position() {
+    for (lines, expected) in [
         ("init: maybe", "4:11: services.web.init: must be true or false, not \"maybe\""),
         ("command: {a: b}", "4:14: services.web.command: must be a list, not a map"),
         (
@@ -58,13 +58,13 @@ fn values_of_the_wrong_kind_are_refused_where_they_stand() {
              constraint expected one operator from ==, !=",
         ),
     ] {
-        assert_one(lines, &format!("<stdin>:{want}"));
+        assert_error(lines, &format!("<stdin>:{expected}"));
     }
 }
 
 #[test]
-fn values_that_mean_nothing_are_refused_where_they_stand() {
-    for (lines, want) in [
+fn rejects_invalid_values_with_position() {
+    for (lines, expected) in [
         (
             "restart: sometimes",
             "4:14: services.web.restart: must be one of no, always, unless-stopped, \
@@ -112,13 +112,13 @@ fn values_that_mean_nothing_are_refused_where_they_stand() {
             "4:23: services.web.ulimits.nofile: soft and hard are required",
         ),
     ] {
-        assert_one(lines, &format!("<stdin>:{want}"));
+        assert_error(lines, &format!("<stdin>:{expected}"));
     }
 }
 
 #[test]
-fn ports_say_what_they_lack() {
-    for (lines, want) in [
+fn reports_invalid_ports() {
+    for (lines, expected) in [
         (
             "ports: [\"localhost:80:80\"]",
             "4:13: services.web.ports: invalid host address \"localhost\": want an IP address, \
@@ -145,13 +145,13 @@ fn ports_say_what_they_lack() {
              dnsrr mode: publish it with mode: host",
         ),
     ] {
-        assert_one(lines, &format!("<stdin>:{want}"));
+        assert_error(lines, &format!("<stdin>:{expected}"));
     }
 }
 
 #[test]
-fn mounts_say_what_is_wrong() {
-    for (lines, want) in [
+fn reports_invalid_mounts() {
+    for (lines, expected) in [
         (
             "volumes: [\"nope:/n\"]",
             "undefined volume \"nope\": declare it under volumes at the top",
@@ -189,14 +189,14 @@ fn mounts_say_what_is_wrong() {
         ("tmpfs: [/run, \"/run:size=1m\"]", "duplicate mount target /run"),
         ("tmpfs: /d\nvolumes: [\"data:/d\"]", "duplicate mount target /d"),
     ] {
-        let shown = errors(lines);
-        assert!(shown.ends_with(want) && shown.lines().count() == 1, "{lines}\n{shown}");
+        let message = errors(lines);
+        assert!(message.ends_with(expected) && message.lines().count() == 1, "{lines}\n{message}");
     }
 }
 
 #[test]
-fn what_is_not_declared_is_named() {
-    for (lines, want) in [
+fn reports_invalid_object_references() {
+    for (lines, expected) in [
         (
             "networks: [nope]",
             "4:16: services.web.networks.nope: undefined network \"nope\": declare it under \
@@ -221,24 +221,24 @@ fn what_is_not_declared_is_named() {
             "4:35: services.web.secrets.mode: invalid mode \"9\": want octal digits such as 0440",
         ),
     ] {
-        assert_one(lines, &format!("<stdin>:{want}"));
+        assert_error(lines, &format!("<stdin>:{expected}"));
     }
 }
 
 #[test]
-fn a_service_needs_an_image_that_can_be_one() {
-    let shown = load_text("services:\n  web: {init: true}\n").unwrap_err().to_string();
-    assert_eq!(shown, "<stdin>:2:3: services.web: no image specified: name one with image");
-    let shown = load_text("services:\n  web: {image: UPPER}\n").unwrap_err().to_string();
+fn service_requires_valid_image() {
+    let message = load_text("services:\n  web: {init: true}\n").unwrap_err().to_string();
+    assert_eq!(message, "<stdin>:2:3: services.web: no image specified: name one with image");
+    let message = load_text("services:\n  web: {image: UPPER}\n").unwrap_err().to_string();
     assert_eq!(
-        shown,
+        message,
         "<stdin>:2:16: services.web.image: invalid image reference \"UPPER\": repository name \
          must be lowercase"
     );
 }
 
 #[test]
-fn a_service_at_the_top_is_told_where_services_go() {
+fn top_level_service_error_includes_hint() {
     assert_eq!(
         load_text("web: {image: i}\n").unwrap_err().to_string(),
         "<stdin>:1:1: web: unknown key: put it under services at the top if it is a service"
@@ -246,12 +246,13 @@ fn a_service_at_the_top_is_told_where_services_go() {
 }
 
 #[test]
-fn names_must_fit_the_cluster() {
+fn rejects_invalid_names_and_empty_stack() {
     let long = "w".repeat(60);
-    let shown = load_text(&format!("services: {{{long}: {{image: i}}}}")).unwrap_err().to_string();
-    assert!(shown.ends_with("must be 63 characters or fewer"), "{shown}");
-    let shown = load(&[], &BTreeMap::new(), "a b").unwrap_err().to_string();
-    assert!(shown.starts_with("invalid stack name: "), "{shown}");
+    let message =
+        load_text(&format!("services: {{{long}: {{image: i}}}}")).unwrap_err().to_string();
+    assert!(message.ends_with("must be 63 characters or fewer"), "{message}");
+    let message = load(&[], &BTreeMap::new(), "a b").unwrap_err().to_string();
+    assert!(message.starts_with("invalid stack name: "), "{message}");
     assert_eq!(
         load_text("x-a: 1\n").unwrap_err().to_string(),
         "there are no services in the compose file"
@@ -259,18 +260,18 @@ fn names_must_fit_the_cluster() {
 }
 
 #[test]
-fn variables_are_refused_and_warned_of_where_they_stand() {
-    assert_one(
+fn reports_interpolation_errors_and_warnings_with_position() {
+    assert_error(
         "user: ${NOPE:?set NOPE}",
         "<stdin>:4:11: services.web.user: required variable NOPE is missing a value: set NOPE",
     );
-    assert_one(
+    assert_error(
         "user: ${ x}",
         "<stdin>:4:11: services.web.user: invalid interpolation format: \"${ x}\"; you may need to \
          escape any $ with another $",
     );
-    let shown = load_text("services:\n  web: {image: \"i:${NOPE}\"}\n").unwrap_err().to_string();
-    assert!(shown.ends_with(" (the variable NOPE is not set)"), "{shown}");
+    let message = load_text("services:\n  web: {image: \"i:${NOPE}\"}\n").unwrap_err().to_string();
+    assert!(message.ends_with(" (the variable NOPE is not set)"), "{message}");
     let stack = load_text(&with_lines("user: $NOPE\nhostname: $TAG-b")).unwrap();
     assert_eq!(
         stack.warnings,
@@ -282,7 +283,7 @@ fn variables_are_refused_and_warned_of_where_they_stand() {
 }
 
 #[test]
-fn a_value_whose_variable_is_missing_is_one_problem_whatever_depends_on_it() {
+fn missing_required_variable_produces_single_error() {
     for lines in [
         "ports: [\"${NOPE:?}:80\"]",
         "entrypoint: []\ncommand: ${NOPE:?}",
@@ -292,57 +293,57 @@ fn a_value_whose_variable_is_missing_is_one_problem_whatever_depends_on_it() {
         "deploy: {replicas: \"${NOPE:?}\"}",
         "volumes: [\"${NOPE:?}:/data\"]",
     ] {
-        let shown = errors(lines);
-        assert!(shown.contains("required variable NOPE"), "{lines}\n{shown}");
-        assert_eq!(shown.lines().count(), 1, "{lines}\n{shown}");
+        let message = errors(lines);
+        assert!(message.contains("required variable NOPE"), "{lines}\n{message}");
+        assert_eq!(message.lines().count(), 1, "{lines}\n{message}");
     }
-    let shown = load_text("services: {web: {image: \"x:${NOPE:?message}\"}}").unwrap_err();
+    let message = load_text("services: {web: {image: \"x:${NOPE:?message}\"}}").unwrap_err();
     assert_eq!(
-        shown.to_string(),
+        message.to_string(),
         "<stdin>:1:25: services.web.image: required variable NOPE is missing a value: message"
     );
 }
 
 #[test]
-fn a_wrong_value_is_one_problem_however_many_services_use_it() {
-    let shown = load_text(
+fn invalid_shared_value_is_reported_once() {
+    let message = load_text(
         "services:\n  a: {image: i, secrets: [k]}\n  b: {image: i, secrets: [k]}\n\
          secrets: {k: {external: maybe}}\n",
     );
     assert_eq!(
-        shown.unwrap_err().to_string(),
+        message.unwrap_err().to_string(),
         "<stdin>:4:25: secrets.k.external: must be true or false, not \"maybe\""
     );
 }
 
 #[test]
-fn a_port_that_is_published_twice_names_both_places() {
-    let published = |one: &str, other: &str| {
+fn port_conflict_reports_both_positions() {
+    let load_ports = |first: &str, second: &str| {
         load_text(&format!(
-            "services:\n  a: {{image: i, ports: [{one}]}}\n  b: {{image: i, ports: [{other}]}}\n"
+            "services:\n  a: {{image: i, ports: [{first}]}}\n  b: {{image: i, ports: [{second}]}}\n"
         ))
     };
-    for (one, other) in [
+    for (first, second) in [
         ("\"8080:80\"", "\"8080:81\""),
         ("\"8080:80\"", "\"8080-8090:81\""),
         ("{target: 80, published: 8080, mode: host}", "\"127.0.0.1:8080:80\""),
     ] {
         assert_eq!(
-            published(one, other).unwrap_err().to_string(),
+            load_ports(first, second).unwrap_err().to_string(),
             "<stdin>:3:25: services.b.ports: port 8080/tcp is published by services.a already \
              (<stdin>:2:25): publish another one"
         );
     }
     let in_host_mode = "{target: 80, published: 8080, mode: host}";
-    published(in_host_mode, in_host_mode).unwrap();
-    published("\"8080:80\"", "\"8080:80/udp\"").unwrap();
-    published("80", "80").unwrap();
-    let shown = published("\"8080:80\", \"8080:81\"", "80").unwrap_err().to_string();
-    assert!(shown.contains("published by services.a already (<stdin>:2:25)"), "{shown}");
+    load_ports(in_host_mode, in_host_mode).unwrap();
+    load_ports("\"8080:80\"", "\"8080:80/udp\"").unwrap();
+    load_ports("80", "80").unwrap();
+    let message = load_ports("\"8080:80\", \"8080:81\"", "80").unwrap_err().to_string();
+    assert!(message.contains("published by services.a already (<stdin>:2:25)"), "{message}");
 }
 
 #[test]
-fn two_objects_of_one_name_are_both_named() {
+fn duplicate_name_reports_both_objects() {
     let text = |external: &str| {
         format!(
             "services: {{web: {{image: i}}}}\nconfigs:\n  a: {{name: x, content: a}}\n  \
@@ -357,63 +358,62 @@ fn two_objects_of_one_name_are_both_named() {
 }
 
 #[test]
-fn every_problem_is_shown_at_once() {
-    let shown = errors("init: maybe\nfoo: bar\nmem_limit: 1g\nnetworks: [nope]");
-    assert_eq!(shown.lines().count(), 4, "{shown}");
+fn reports_all_errors_in_one_run() {
+    let message = errors("init: maybe\nfoo: bar\nmem_limit: 1g\nnetworks: [nope]");
+    assert_eq!(message.lines().count(), 4, "{message}");
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
-    let folder = Folder::new(&[
+fn reports_missing_and_invalid_files() {
+    let dir = TestDir::new(&[
         ("c.yaml", "services: {web: {image: i, env_file: no.env}}\nsecrets: {k: {file: no.txt}}\n"),
         ("d.yaml", "services: {web: {image: i, env_file: bad.env}}\n"),
         ("bad.env", "A=1\nB C=s3cret\n"),
     ]);
     assert_eq!(
-        folder.errors(&["c.yaml"]),
+        dir.errors(&["c.yaml"]),
         "c.yaml:1:38: services.web.env_file.path: cannot read no.env: No such file or directory \
          (os error 2)\n\
          c.yaml:2:21: secrets.k.file: cannot read no.txt: No such file or directory (os error 2)"
     );
     assert_eq!(
-        folder.errors(&["d.yaml"]),
+        dir.errors(&["d.yaml"]),
         "d.yaml:1:38: services.web.env_file.path: bad.env: line 2: a name with a blank in it: want \
          NAME=VALUE"
     );
-    assert!(folder.errors(&["e.yaml", "f.yaml"]).starts_with("cannot read e.yaml: No such file"));
+    assert!(dir.errors(&["e.yaml", "f.yaml"]).starts_with("cannot read e.yaml: No such file"));
 }
 
 #[test]
-fn a_secret_is_never_shown() {
-    let folder = Folder::new(&[
+fn debug_output_redacts_secrets() {
+    let dir = TestDir::new(&[
         ("c.yaml", "services: {web: {image: i, secrets: [k]}}\nsecrets: {k: {file: k.txt}}\n"),
         ("k.txt", "s3cret"),
     ]);
-    let stack = folder.load(&["c.yaml"]).unwrap();
+    let stack = dir.load(&["c.yaml"]).unwrap();
     assert_eq!(stack.secrets[0].spec.data, b"s3cret");
     let bytes = format!("{:?}", b"s3cret".to_vec());
-    let shown = format!("{stack:?}");
-    assert!(!shown.contains("s3cret") && !shown.contains(&bytes), "{shown}");
+    let debug_output = format!("{stack:?}");
+    assert!(!debug_output.contains("s3cret") && !debug_output.contains(&bytes), "{debug_output}");
 }
 
 #[test]
-fn secrets_have_a_size() {
-    let folder =
-        Folder::new(&[("c.yaml", "services: {web: {image: i}}\nsecrets: {k: {file: k}}\n")]);
-    fs::write(folder.path("k"), "").unwrap();
-    assert!(folder.errors(&["c.yaml"]).contains("must be larger than 0 and less than 512000"));
-    fs::write(folder.path("k"), vec![b'x'; 512_001]).unwrap();
-    assert!(folder.errors(&["c.yaml"]).contains("it is larger than 512000 bytes"));
+fn enforces_secret_size_limits() {
+    let dir = TestDir::new(&[("c.yaml", "services: {web: {image: i}}\nsecrets: {k: {file: k}}\n")]);
+    fs::write(dir.path("k"), "").unwrap();
+    assert!(dir.errors(&["c.yaml"]).contains("must be larger than 0 and less than 512000"));
+    fs::write(dir.path("k"), vec![b'x'; 512_001]).unwrap();
+    assert!(dir.errors(&["c.yaml"]).contains("it is larger than 512000 bytes"));
 }
 
 #[test]
-fn an_external_object_has_no_settings_of_its_own() {
-    let shown = load_text(
+fn rejects_conflicting_object_options() {
+    let message = load_text(
         "services: {web: {image: i}}\nvolumes:\n  vol: {external: true, driver: local}\n\
          secrets: {s: {file: f, environment: e}}\n",
     );
     assert_eq!(
-        shown.unwrap_err().to_string(),
+        message.unwrap_err().to_string(),
         "<stdin>:3:3: volumes.vol: conflicting parameters \"external\" and \"driver\" specified: \
          remove one of them\n\
          <stdin>:4:11: secrets.s: want exactly one of file, environment, external"
@@ -421,9 +421,9 @@ fn an_external_object_has_no_settings_of_its_own() {
 }
 
 #[test]
-fn a_message_is_one_line_whatever_it_quotes() {
+fn error_messages_are_single_line() {
     for key in ["command: \"a\\n$(b)\\nc\"", "labels: [\"=\\n\"]"] {
-        let shown = errors(key);
-        assert_eq!(shown.lines().count(), 1, "{shown}");
+        let message = errors(key);
+        assert_eq!(message.lines().count(), 1, "{message}");
     }
 }

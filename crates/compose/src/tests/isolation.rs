@@ -3,13 +3,13 @@
 use super::*;
 
 #[test]
-fn an_isolated_source_cannot_refer_to_local_files() {
-    let folder = Folder::new(&[
+fn isolated_source_cannot_reference_local_files() {
+    let dir = TestDir::new(&[
         ("data", "A=1\n"),
         ("profile", r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#),
         ("Dockerfile", "FROM a"),
     ]);
-    for (service, top) in [
+    for (service, top_level) in [
         ("env_file: DIR/data", ""),
         ("env_file: [{path: DIR/data, required: false}]", ""),
         ("label_file: DIR/data", ""),
@@ -21,8 +21,8 @@ fn an_isolated_source_cannot_refer_to_local_files() {
         ("secrets: [s]", "secrets: {s: {file: DIR/data}}"),
         ("configs: [c]", "configs: {c: {file: DIR/data}}"),
     ] {
-        let text = format!("services:\n  web:\n    image: i\n    {service}\n{top}");
-        let sources = [Source::Stdin(text.replace("DIR", &folder.path("").display().to_string()))];
+        let text = format!("services:\n  web:\n    image: i\n    {service}\n{top_level}");
+        let sources = [Source::Stdin(text.replace("DIR", &dir.path("").display().to_string()))];
         load(&sources, &BTreeMap::new(), "shop").unwrap_or_else(|error| panic!("{text}\n{error}"));
         let error = load_isolated(&sources, "shop").unwrap_err().to_string();
         assert!(error.contains("local files are not available"), "{text}\n{error}");
@@ -30,9 +30,9 @@ fn an_isolated_source_cannot_refer_to_local_files() {
 }
 
 #[test]
-fn an_isolated_source_has_no_variables() {
+fn isolated_source_has_no_variables() {
     let text = "services: {web: {image: i, environment: [A, 'B=${A}${PATH}']}}";
-    let folder = Folder::new(&[(".env", "A=private\n"), ("c.yaml", text)]);
-    let mut stack = load_isolated(&[Source::File(folder.path("c.yaml"))], "shop").unwrap();
+    let dir = TestDir::new(&[(".env", "A=private\n"), ("c.yaml", text)]);
+    let mut stack = load_isolated(&[Source::File(dir.path("c.yaml"))], "shop").unwrap();
     assert_eq!(stack.services.remove(0).spec.container().unwrap().env, ["A", "B="]);
 }

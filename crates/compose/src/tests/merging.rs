@@ -3,23 +3,23 @@
 use super::*;
 
 /// Merges two texts and shows the service `web`.
-fn merged(base: &str, over: &str) -> Node {
-    let place = Place::isolated();
-    let sources = [base, over].map(|text| {
+fn merge_service(base: &str, overlay: &str) -> Node {
+    let context = LoadContext::isolated();
+    let sources = [base, overlay].map(|text| {
         Source::Stdin(format!(
             "services:\n  web:\n    image: i\n    {}\n",
             text.replace('\n', "\n    ")
         ))
     });
     let mut report = Report::default();
-    let root = read(&sources, &place, true, &mut report).unwrap();
-    assert!(report.problems.is_empty(), "{:?}", report.problems);
+    let root = read_merged(&sources, &context, true, &mut report).unwrap();
+    assert!(report.errors.is_empty(), "{:?}", report.errors);
     root.get("services").unwrap().get("web").unwrap().clone()
 }
 
 #[test]
-fn each_kind_of_key_merges_by_its_rule() {
-    for (base, over, want) in [
+fn applies_merge_rule_for_each_key_type() {
+    for (base, overlay, expected) in [
         ("user: a", "user: b", "user: b"),
         ("user: a", "user:", "user: a"),
         ("environment: {A: 1, B: 2}", "environment: [B=3, C]", "environment: {A: 1, B: '3', C: }"),
@@ -58,21 +58,21 @@ fn each_kind_of_key_merges_by_its_rule() {
         ("dns: [1.1.1.1]", "dns: !override [2.2.2.2]", "dns: [2.2.2.2]"),
         ("user: a", "user: !reset null", ""),
     ] {
-        let got = merged(base, over);
+        let actual = merge_service(base, overlay);
         let plain = |text: &str| {
             let text = format!("image: i\n{}", text);
             render::render(&yaml::parse(&"f".into(), &text).unwrap())
         };
         assert_eq!(
-            render::render(&got).replace(['"', '\''], ""),
-            plain(want).replace(['"', '\''], ""),
-            "{base} + {over}"
+            render::render(&actual).replace(['"', '\''], ""),
+            plain(expected).replace(['"', '\''], ""),
+            "{base} + {overlay}"
         );
     }
 }
 
 #[test]
-fn a_later_port_replaces_the_one_that_is_published_alike() {
+fn override_replaces_port_with_same_published_number() {
     let stack = load(
         &[
             Source::Stdin(
@@ -83,46 +83,45 @@ fn a_later_port_replaces_the_one_that_is_published_alike() {
         &BTreeMap::new(),
         "s",
     );
-    let ports = spec_of(stack.unwrap()).endpoint.unwrap().ports;
-    let shown: Vec<_> = ports.iter().map(|p| (p.published, p.target, p.protocol)).collect();
-    assert_eq!(shown, [(53, 53, 0), (0, 81, 0), (0, 99, 0), (53, 5353, 1), (80, 8080, 0)]);
+    let ports = first_spec(stack.unwrap()).endpoint.unwrap().ports;
+    let actual: Vec<_> = ports.iter().map(|p| (p.published, p.target, p.protocol)).collect();
+    assert_eq!(actual, [(53, 53, 0), (0, 81, 0), (0, 99, 0), (53, 5353, 1), (80, 8080, 0)]);
 }
 
 #[test]
-fn a_port_in_its_long_form_replaces_one_in_its_short_form() {
-    let texts = [
+fn long_syntax_port_overrides_short_syntax_port() {
+    let documents = [
         "services: {web: {image: i, ports: ['8443:443']}}",
         "services: {web: {ports: [{target: 443, published: 8443, mode: host}]}}",
     ];
-    let stack = load(&texts.map(|text| Source::Stdin(text.into())), &BTreeMap::new(), "s");
-    let ports = spec_of(stack.unwrap()).endpoint.unwrap().ports;
+    let stack = load(&documents.map(|text| Source::Stdin(text.into())), &BTreeMap::new(), "s");
+    let ports = first_spec(stack.unwrap()).endpoint.unwrap().ports;
     let modes: Vec<_> = ports.iter().map(swarm_api::port::mode_name).collect();
     assert_eq!(modes, ["host"]);
 }
 
 #[test]
-fn the_environment_wins_over_the_env_file_next_to_the_first_file() {
-    let folder = Folder::new(&[
+fn process_environment_overrides_dotenv() {
+    let dir = TestDir::new(&[
         ("c.yaml", "services: {web: {image: '$A-$B$C', environment: [A, D]}}\n"),
         (".env", "A=file\nB=\"${A}x\"\nC=c\n"),
     ]);
     let env = [("A".to_owned(), "own".to_owned())].into();
-    let stack = load(&[Source::File(folder.path("c.yaml"))], &env, "s");
-    let container = spec_of(stack.unwrap()).task.unwrap().container.unwrap();
+    let stack = load(&[Source::File(dir.path("c.yaml"))], &env, "s");
+    let container = first_spec(stack.unwrap()).task.unwrap().container.unwrap();
     assert_eq!(container.image, "own");
     assert_eq!(container.env, ["A=own", "D"]);
 }
 
 #[test]
-fn a_wrong_env_file_is_named_with_its_line() {
-    let folder =
-        Folder::new(&[("c.yaml", "services: {web: {image: i}}\n"), (".env", "A=1\nB='x\n")]);
-    assert_eq!(folder.errors(&["c.yaml"]), ".env:2:1: a ' is not closed");
+fn dotenv_error_includes_file_and_line() {
+    let dir = TestDir::new(&[("c.yaml", "services: {web: {image: i}}\n"), (".env", "A=1\nB='x\n")]);
+    assert_eq!(dir.errors(&["c.yaml"]), ".env:2:1: a ' is not closed");
 }
 
 #[test]
-fn env_files_give_way_to_the_environment_section() {
-    let folder = Folder::new(&[
+fn environment_section_overrides_env_files() {
+    let dir = TestDir::new(&[
         (
             "c.yaml",
             "services: {web: {image: i, env_file: [a.env, b.env], environment: {C: own}}}\n",
@@ -130,14 +129,14 @@ fn env_files_give_way_to_the_environment_section() {
         ("a.env", "A=1\nB=2\nC=3\n"),
         ("b.env", "B=x $A y\n"),
     ]);
-    let container = spec_of(folder.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
+    let container = first_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
     assert_eq!(container.env, ["A=1", "B=x $A y", "C=own"]);
 }
 
 #[test]
-fn paths_are_relative_to_the_first_file() {
-    let folder =
-        Folder::new(&[("c.yaml", "services: {web: {image: i, volumes: ['./a/../b:/b']}}\n")]);
-    let container = spec_of(folder.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
-    assert_eq!(container.mounts[0].source, folder.path("b").display().to_string());
+fn paths_are_relative_to_first_file() {
+    let dir =
+        TestDir::new(&[("c.yaml", "services: {web: {image: i, volumes: ['./a/../b:/b']}}\n")]);
+    let container = first_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
+    assert_eq!(container.mounts[0].source, dir.path("b").display().to_string());
 }

@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use super::*;
 
 /// Small documents made of the keys and values that the code knows.
-fn document() -> impl Strategy<Value = String> {
-    let word = prop_oneof![
+fn arb_document() -> impl Strategy<Value = String> {
+    let token = prop_oneof![
         Just("services"),
         Just("web"),
         Just("image"),
@@ -36,10 +36,10 @@ fn document() -> impl Strategy<Value = String> {
         Just("true"),
         Just("source"),
     ];
-    let leaf = word.clone().prop_map(str::to_owned);
+    let leaf = token.clone().prop_map(str::to_owned);
     let node = leaf.prop_recursive(6, 64, 5, move |inner| {
         let entry =
-            (word.clone(), inner.clone()).prop_map(|(key, value)| format!("{key}: {value}"));
+            (token.clone(), inner.clone()).prop_map(|(key, value)| format!("{key}: {value}"));
         prop_oneof![
             prop::collection::vec(inner, 0..4).prop_map(|items| format!("[{}]", items.join(", "))),
             prop::collection::vec(entry, 0..5)
@@ -53,7 +53,7 @@ fn document() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn a_document_never_panics(text in document()) {
+    fn a_document_never_panics(text in arb_document()) {
         let _ = load_text(&text);
         let sources = [Source::Stdin(text.clone()), Source::Stdin(text)];
         let _ = load(&sources, &BTreeMap::new(), "s");
@@ -69,12 +69,12 @@ proptest! {
     }
 
     #[test]
-    fn what_is_rendered_loads_as_the_same_stack(text in document()) {
+    fn rendered_document_loads_as_same_stack(text in arb_document()) {
         if let Ok(stack) = load_text(&text) {
             let env = [("TAG".to_owned(), "v9".to_owned())].into();
             let rendered = render(&[Source::Stdin(text)], &env, true).unwrap();
-            let again = load_text(&rendered.text).unwrap();
-            prop_assert_eq!(stack.services, again.services);
+            let reloaded = load_text(&rendered.text).unwrap();
+            prop_assert_eq!(stack.services, reloaded.services);
         }
     }
 }

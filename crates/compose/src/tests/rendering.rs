@@ -21,7 +21,7 @@ volumes: {data: }
 secrets: {key: {external: {name: real}}}
 ";
 
-const OVER: &str = "\
+const OVERRIDE: &str = "\
 services:
   web:
     deploy: {replicas: 3}
@@ -29,15 +29,15 @@ services:
 volumes: {other: {}}
 ";
 
-fn shown(interpolate: bool) -> String {
+fn render_sample(interpolate: bool) -> String {
     let env = [("TAG".to_owned(), "v9".to_owned())].into();
-    let sources = [BASE, OVER].map(|text| Source::Stdin(text.to_owned()));
-    let here = std::env::current_dir().unwrap().display().to_string();
-    render(&sources, &env, interpolate).unwrap().text.replace(&here, "")
+    let sources = [BASE, OVERRIDE].map(|text| Source::Stdin(text.to_owned()));
+    let cwd = std::env::current_dir().unwrap().display().to_string();
+    render(&sources, &env, interpolate).unwrap().text.replace(&cwd, "")
 }
 
 #[test]
-fn files_are_shown_merged_and_in_long_forms() {
+fn renders_merged_files_in_long_syntax() {
     expect![[r#"
         secrets:
           key:
@@ -88,46 +88,46 @@ fn files_are_shown_merged_and_in_long_forms() {
             - TAG=${TAG:-none}
           restart: always
     "#]]
-    .assert_eq(&shown(true));
+    .assert_eq(&render_sample(true));
 }
 
 #[test]
-fn without_interpolation_variables_stay() {
-    let text = shown(false);
+fn preserves_variables_without_interpolation() {
+    let text = render_sample(false);
     assert!(text.contains("image: shop/web:$TAG\n"), "{text}");
     assert!(text.contains("TAG: ${TAG:-none}\n"), "{text}");
 }
 
 #[test]
-fn without_interpolation_a_short_form_with_a_variable_stays() {
+fn preserves_short_syntax_with_variables_without_interpolation() {
     let text = "services: {web: {image: i, ports: ['$P:80', '1:1'], command: 'a $B'}}";
-    let shown = render(&[Source::Stdin(text.into())], &BTreeMap::new(), false).unwrap().text;
-    assert!(shown.contains("      - $P:80\n      - mode: ingress\n"), "{shown}");
-    assert!(shown.contains("command: a $B\n"), "{shown}");
+    let rendered = render(&[Source::Stdin(text.into())], &BTreeMap::new(), false).unwrap().text;
+    assert!(rendered.contains("      - $P:80\n      - mode: ingress\n"), "{rendered}");
+    assert!(rendered.contains("command: a $B\n"), "{rendered}");
 }
 
 #[test]
-fn a_dollar_sign_that_is_left_is_doubled() {
+fn escapes_remaining_dollar_signs() {
     let text = "services: {web: {image: i, command: 'a $$B', volumes: ['./$$v:/v']}}";
-    let shown = render(&[Source::Stdin(text.into())], &BTreeMap::new(), true).unwrap().text;
-    assert!(shown.contains("- $$B\n") && shown.contains("/$$v\n"), "{shown}");
+    let rendered = render(&[Source::Stdin(text.into())], &BTreeMap::new(), true).unwrap().text;
+    assert!(rendered.contains("- $$B\n") && rendered.contains("/$$v\n"), "{rendered}");
 }
 
 #[test]
-fn what_is_shown_is_shown_again_alike() {
-    let once = shown(true);
-    let again = render(&[Source::Stdin(once.clone())], &BTreeMap::new(), true).unwrap();
-    assert_eq!(once, again.text);
+fn rendering_is_idempotent() {
+    let first = render_sample(true);
+    let second = render(&[Source::Stdin(first.clone())], &BTreeMap::new(), true).unwrap();
+    assert_eq!(first, second.text);
 }
 
 #[test]
-fn an_unknown_key_is_not_shown_but_refused() {
+fn rendering_rejects_unknown_keys() {
     let source = Source::Stdin("services: {web: {image: i, foo: 1}}".into());
     assert!(render(&[source], &BTreeMap::new(), true).is_err());
 }
 
 /// Every form of a path, and variables that only the file's own `.env` has.
-const ELSEWHERE: &str = "\
+const RELOCATABLE: &str = "\
 services:
   app:
     image: app:$TAG
@@ -148,9 +148,9 @@ configs: {conf: {file: sub/../conf.txt}}
 ";
 
 #[test]
-fn what_is_shown_is_deployed_alike_from_anywhere() {
-    let folder = Folder::new(&[
-        ("c.yaml", ELSEWHERE),
+fn rendered_output_deploys_identically_from_any_directory() {
+    let dir = TestDir::new(&[
+        ("c.yaml", RELOCATABLE),
         (".env", "TAG=v9\nTOKEN=a$b$$$$c\n"),
         ("app.env", "A=b$c\n"),
         ("app.labels", "l=$m\n"),
@@ -159,39 +159,39 @@ fn what_is_shown_is_deployed_alike_from_anywhere() {
         ("conf.txt", "c"),
     ]);
     let env = [("HOME".to_owned(), "/srv/$me".to_owned())].into();
-    let sources = [Source::File(folder.path("c.yaml"))];
+    let sources = [Source::File(dir.path("c.yaml"))];
     let mut deployed = load(&sources, &env, "shop").unwrap();
-    let shown = render(&sources, &env, true).unwrap().text;
-    let mut again = load(&[Source::Stdin(shown.clone())], &BTreeMap::new(), "shop").unwrap();
-    for stack in [&mut deployed, &mut again] {
+    let rendered = render(&sources, &env, true).unwrap().text;
+    let mut reloaded = load(&[Source::Stdin(rendered.clone())], &BTreeMap::new(), "shop").unwrap();
+    for stack in [&mut deployed, &mut reloaded] {
         stack.warnings.clear();
-        stack.places.clear();
+        stack.positions.clear();
     }
-    assert_eq!(deployed, again, "{shown}");
+    assert_eq!(deployed, reloaded, "{rendered}");
     let container = deployed.services[0].spec.task.clone().unwrap().container.unwrap();
     assert!(container.env.contains(&"TOKEN=a$b$$c".to_owned()), "{:?}", container.env);
 }
 
 #[test]
-fn what_deploying_warns_of_is_warned_of_here_too() {
+fn rendering_emits_deploy_warnings() {
     let source = Source::Stdin("services: {web: {image: 'i:$NOPE', links: [a]}}".into());
-    let shown = render(&[source], &BTreeMap::new(), true).unwrap();
-    assert_eq!(shown.warnings.len(), 2, "{:?}", shown.warnings);
+    let rendered = render(&[source], &BTreeMap::new(), true).unwrap();
+    assert_eq!(rendered.warnings.len(), 2, "{:?}", rendered.warnings);
 }
 
 #[test]
-fn words_that_older_programs_take_for_booleans_are_quoted() {
+fn quotes_yaml11_booleans() {
     let text = "services: {web: {image: i, environment: {A: yes, B: on, C: n, D: true}}}";
-    let shown = render(&[Source::Stdin(text.into())], &BTreeMap::new(), true).unwrap().text;
+    let rendered = render(&[Source::Stdin(text.into())], &BTreeMap::new(), true).unwrap().text;
     for line in ["A: \"yes\"", "B: \"on\"", "C: \"n\"", "D: true"] {
-        assert!(shown.contains(line), "{shown}");
+        assert!(rendered.contains(line), "{rendered}");
     }
 }
 
 #[test]
-fn a_key_of_any_length_is_shown_so_that_it_can_be_read() {
+fn long_keys_round_trip() {
     let key = "k".repeat(5000);
     let text = format!("services: {{web: {{image: i, labels: ['{key}=1', 'a=2']}}}}");
-    let shown = render(&[Source::Stdin(text.clone())], &BTreeMap::new(), true).unwrap();
-    assert_eq!(load_text(&shown.text).unwrap().services, load_text(&text).unwrap().services);
+    let rendered = render(&[Source::Stdin(text.clone())], &BTreeMap::new(), true).unwrap();
+    assert_eq!(load_text(&rendered.text).unwrap().services, load_text(&text).unwrap().services);
 }

@@ -1,7 +1,7 @@
 //! Finds lines with a wrong indentation, which the parser only notices by what it misses there.
 
 /// The column in which line `number` begins, both counted from 1, if the lines above do not allow one there.
-pub fn misfit(text: &str, number: usize) -> Option<usize> {
+pub fn find_invalid_indent(text: &str, number: usize) -> Option<usize> {
     // Where the maps and lists began that are still open, the outermost first.
     let mut open: Vec<usize> = Vec::new();
     // Where the key stands whose value is a text of many lines.
@@ -10,8 +10,8 @@ pub fn misfit(text: &str, number: usize) -> Option<usize> {
     for (index, line) in text.lines().enumerate().take(number) {
         let content = line.trim_start_matches(' ');
         let column = line.len() - content.len();
-        let is_text = block.is_some_and(|key| column > key);
-        if content.trim().is_empty() || content.starts_with('#') || is_text {
+        let in_block_scalar = block.is_some_and(|key| column > key);
+        if content.trim().is_empty() || content.starts_with('#') || in_block_scalar {
             continue;
         }
         let closes = open.last().is_some_and(|last| *last > column);
@@ -22,15 +22,15 @@ pub fn misfit(text: &str, number: usize) -> Option<usize> {
             }
             open.push(column);
         }
-        open.extend(after_dashes(content).map(|offset| column + offset));
-        block = begins_text(content).then_some(column);
+        open.extend(item_offsets(content).map(|offset| column + offset));
+        block = starts_block_scalar(content).then_some(column);
         after_value = has_value(content);
     }
     None
 }
 
 /// Where the item of a list begins that stands behind its dash. It may be a list with its first item.
-fn after_dashes(content: &str) -> impl Iterator<Item = usize> {
+fn item_offsets(content: &str) -> impl Iterator<Item = usize> {
     let mut rest = content;
     std::iter::from_fn(move || {
         let item = rest.strip_prefix("- ")?.trim_start_matches(' ');
@@ -40,7 +40,7 @@ fn after_dashes(content: &str) -> impl Iterator<Item = usize> {
 }
 
 /// Whether the line ends with `|` or `>`, and perhaps how the text is to be read.
-fn begins_text(content: &str) -> bool {
+fn starts_block_scalar(content: &str) -> bool {
     let last = content.split_whitespace().next_back().unwrap_or_default();
     last.len() <= 3 && last.starts_with(['|', '>'])
 }
@@ -56,11 +56,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_fits_where_something_above_begins() {
-        let of_last = |text: &str| misfit(text, text.lines().count());
-        assert_eq!(of_last("a:\n  b:\n    c: 1\n   d: 2\n"), Some(4));
-        assert_eq!(of_last("a:\n  b: 1\n    c: 2\n"), Some(5));
-        assert_eq!(of_last("a:\n  - b: 1\n    c: 1\n   d: 2\n"), Some(4));
+    fn indentation_must_match_enclosing_block() {
+        let check_last_line = |text: &str| find_invalid_indent(text, text.lines().count());
+        assert_eq!(check_last_line("a:\n  b:\n    c: 1\n   d: 2\n"), Some(4));
+        assert_eq!(check_last_line("a:\n  b: 1\n    c: 2\n"), Some(5));
+        assert_eq!(check_last_line("a:\n  - b: 1\n    c: 1\n   d: 2\n"), Some(4));
         for text in [
             "a:\n  b:\n    c: 1\n  d: 2\n",
             "a:\n  - b:\n      c: 1\n    d: 2\n",
@@ -69,7 +69,7 @@ mod tests {
             "a: |\n    b\n   c\nd: 1\n",
             "a:\n    b: 1\n  # c\n\n    d: 2\n",
         ] {
-            assert_eq!(of_last(text), None, "{text}");
+            assert_eq!(check_last_line(text), None, "{text}");
         }
     }
 }

@@ -10,11 +10,11 @@ use swarm_api::{CreateApiClientRequest, ListNodesRequest, Node, NodeRole, Remove
 use swarm_ca::new_csr;
 
 use super::Role;
-use crate::client::{Client, ask};
-use crate::context::format::{Context, Files};
-use crate::draft::{Draft, save};
-use crate::endpoint::{Endpoint, PORT};
+use crate::client::{Client, call};
+use crate::context::format::{Context, TlsFiles};
+use crate::endpoint::{DEFAULT_PORT, Endpoint};
 use crate::output;
+use crate::private_file::{StagingDir, save};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -31,7 +31,7 @@ pub struct CreateFlags {
     #[arg(long, value_name = "PATTERN")]
     image: Vec<String>,
     /// How long its certificate lasts, such as 30d or 12h
-    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = life)]
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
     expires: Duration,
     /// How the client reaches the cluster, as tcp://HOST[:PORT]; repeatable (default: the addresses of the managers)
     #[arg(long, value_name = "HOST")]
@@ -45,10 +45,10 @@ pub struct CreateFlags {
 }
 
 /// A duration that may be given in days.
-fn life(text: &str) -> Result<Duration, String> {
+fn parse_validity(text: &str) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     match days.and_then(|days| DAY.checked_mul(days)) {
-        Some(life) => Ok(life),
+        Some(validity) => Ok(validity),
         None => swarm_api::duration::parse(text).map_err(|error| format!("{error}, or 30d")),
     }
 }
@@ -56,32 +56,35 @@ fn life(text: &str) -> Result<Duration, String> {
 impl CreateFlags {
     /// Makes a key here, has a manager certify it, and shows the client's id.
     pub async fn run(self, client: &Client) -> Result<()> {
-        swarm_api::name::file(&self.name)?;
-        let place = Place::begin(&self)?;
-        let (hosts, are_served) = match self.endpoint.as_slice() {
-            [] => hosts(client).await?,
-            named => (named.iter().map(Endpoint::to_string).collect(), true),
+        swarm_api::name::validate_file(&self.name)?;
+        let destination = Destination::prepare(&self)?;
+        let (hosts, is_listening) = match self.endpoint.as_slice() {
+            [] => manager_endpoints(client).await?,
+            endpoints => (endpoints.iter().map(Endpoint::to_string).collect(), true),
         };
         let (key, csr_der) = new_csr()?;
         let request = CreateApiClientRequest {
             name: self.name.clone(),
             role: swarm_api::ClientRole::from(self.role).into(),
-            life: Some(to_proto(self.expires)),
+            validity: Some(to_proto(self.expires)),
             csr_der,
             stacks: self.stack,
             images: self.image,
         };
-        let made = ask!(client, create_api_client, request)?;
-        let files =
-            Files { ca: made.root_ca_pem, certificate: made.certificate_pem, key: key.to_string() };
-        match place.fill(&self.name, hosts, files) {
+        let response = call!(client, create_api_client, request)?;
+        let files = TlsFiles {
+            ca: response.root_ca_pem,
+            certificate: response.certificate_pem,
+            key: key.to_string(),
+        };
+        match destination.write(&self.name, hosts, files) {
             Ok(hint) => {
-                output::line(made.client.unwrap_or_default().id)?;
-                output::note(hint);
-                if !are_served {
-                    output::note(format_args!(
+                output::line(response.client.unwrap_or_default().id)?;
+                output::diagnostic(hint);
+                if !is_listening {
+                    output::diagnostic(format_args!(
                         "No manager serves clients yet: start swarmd there with --docker-api-tcp \
-                         0.0.0.0:{PORT}"
+                         0.0.0.0:{DEFAULT_PORT}"
                     ));
                 }
                 Ok(())
@@ -89,7 +92,7 @@ impl CreateFlags {
             Err(error) => {
                 // Nobody has its files, so there must be no such client.
                 let request = RemoveApiClientRequest { client: self.name.clone() };
-                ask!(client, remove_api_client, request)?;
+                call!(client, remove_api_client, request)?;
                 Err(error)
             }
         }
@@ -97,36 +100,38 @@ impl CreateFlags {
 }
 
 /// Where managers serve clients, and true. If none does, where they would, and false.
-async fn hosts(client: &Client) -> Result<(Vec<String>, bool)> {
-    let mut managers = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
+async fn manager_endpoints(client: &Client) -> Result<(Vec<String>, bool)> {
+    let mut managers = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     managers.retain(|node| node.role() == NodeRole::Manager);
-    let told = managers.iter().filter_map(|node| node.description.as_ref());
-    let served: Vec<String> =
-        told.flat_map(|told| &told.client_addrs).map(|addr| tcp(addr)).collect();
-    if !served.is_empty() {
-        return Ok((served, true));
+    let descriptions = managers.iter().filter_map(|node| node.description.as_ref());
+    let endpoints: Vec<String> = descriptions
+        .flat_map(|description| &description.client_addrs)
+        .map(|addr| tcp_url(addr))
+        .collect();
+    if !endpoints.is_empty() {
+        return Ok((endpoints, true));
     }
     let host = |node: &Node| {
         let addr = node.description.as_ref()?.listen_addr.clone();
-        Some(tcp(&format!("{}:{PORT}", addr.rsplit_once(':')?.0)))
+        Some(tcp_url(&format!("{}:{DEFAULT_PORT}", addr.rsplit_once(':')?.0)))
     };
     Ok((managers.iter().filter_map(host).collect(), false))
 }
 
-fn tcp(addr: &str) -> String {
+fn tcp_url(addr: &str) -> String {
     format!("tcp://{addr}")
 }
 
 /// What the client is handed over as. It is begun first: nobody is asked to certify a key that cannot be kept.
-enum Place {
+enum Destination {
     File(PathBuf),
-    Folder(PathBuf, Draft),
+    Dir(PathBuf, StagingDir),
 }
 
-impl Place {
-    fn begin(flags: &CreateFlags) -> Result<Self> {
-        if let Some(folder) = &flags.output {
-            return Ok(Self::Folder(folder.clone(), Draft::begin(folder)?));
+impl Destination {
+    fn prepare(flags: &CreateFlags) -> Result<Self> {
+        if let Some(dir) = &flags.output {
+            return Ok(Self::Dir(dir.clone(), StagingDir::new(dir)?));
         }
         let file = PathBuf::from(format!("{}.dockercontext", flags.name));
         if file.exists() {
@@ -136,7 +141,7 @@ impl Place {
     }
 
     /// Writes all of it, and says how to use it.
-    fn fill(self, name: &str, hosts: Vec<String>, files: Files) -> Result<String> {
+    fn write(self, name: &str, hosts: Vec<String>, files: TlsFiles) -> Result<String> {
         let host = hosts.first().cloned().unwrap_or_default();
         match self {
             Self::File(path) => {
@@ -149,21 +154,21 @@ impl Place {
                     path.display()
                 ))
             }
-            Self::Folder(folder, draft) => {
-                files.each().iter().try_for_each(|(name, text)| draft.write(name, text))?;
-                draft.finish()?;
-                hint(&folder, &host)
+            Self::Dir(dir, staging) => {
+                files.entries().iter().try_for_each(|(name, text)| staging.write(name, text))?;
+                staging.finish()?;
+                env_hint(&dir, &host)
             }
         }
     }
 }
 
-fn hint(folder: &Path, host: &str) -> Result<String> {
-    let folder = folder.canonicalize().with_context(|| format!("find {}", folder.display()))?;
+fn env_hint(dir: &Path, host: &str) -> Result<String> {
+    let dir = dir.canonicalize().with_context(|| format!("find {}", dir.display()))?;
     Ok(format!(
         "Its files are in {0}. To use them:\n\n    export DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 \
          DOCKER_CERT_PATH={0}\n",
-        folder.display()
+        dir.display()
     ))
 }
 
@@ -172,11 +177,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_life_may_be_given_in_days() {
-        assert_eq!(life("30d"), Ok(DAY * 30));
-        assert_eq!(life("90m"), Ok(Duration::from_secs(5400)));
+    fn parses_validity_in_days() {
+        assert_eq!(parse_validity("30d"), Ok(DAY * 30));
+        assert_eq!(parse_validity("90m"), Ok(Duration::from_secs(5400)));
         for bad in ["d", "-1d", "30", "1.5d", "99999999999d"] {
-            assert!(life(bad).is_err(), "{bad}");
+            assert!(parse_validity(bad).is_err(), "{bad}");
         }
     }
 }

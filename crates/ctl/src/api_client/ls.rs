@@ -6,14 +6,14 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::ApiClient;
-use swarm_api::time::{nanos_of, to_nanos};
-use swarm_docker_json::time::rough;
+use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_docker_types::time::human_duration;
 
 use crate::age::ago;
 use crate::client::Client;
-use crate::cluster::cluster;
+use crate::cluster::get_cluster;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -35,8 +35,8 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists clients.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut clients = cluster(client).await?.api_clients;
-        clients.sort_by(|a, b| natural(&a.name, &b.name));
+        let mut clients = get_cluster(client).await?.api_clients;
+        clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
         let now = SystemTime::now();
         let rows = clients.iter().map(|client| row(client, now)).collect();
         Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
@@ -47,18 +47,20 @@ fn row(client: &ApiClient, now: SystemTime) -> Value {
     json!({
         "ID": client.id,
         "Name": client.name,
-        "Role": client.role().word(),
+        "Role": client.role().as_str(),
         "Stacks": client.stacks.join(","),
         "Images": client.images.join(","),
         "CreatedAt": ago(client.created_at.as_ref(), now),
-        "ExpiresAt": end(client, now),
+        "ExpiresAt": format_expiry(client, now),
     })
 }
 
-fn end(client: &ApiClient, now: SystemTime) -> String {
-    let end = client.expires_at.as_ref().map_or(0, to_nanos);
-    match u64::try_from(end.saturating_sub(nanos_of(now))) {
-        Ok(left) if left > 0 => format!("in {}", rough(Duration::from_nanos(left)).to_lowercase()),
+fn format_expiry(client: &ApiClient, now: SystemTime) -> String {
+    let expiry = client.expires_at.as_ref().map_or(0, to_nanos);
+    match u64::try_from(expiry.saturating_sub(unix_nanos(now))) {
+        Ok(remaining) if remaining > 0 => {
+            format!("in {}", human_duration(Duration::from_nanos(remaining)).to_lowercase())
+        }
         _ => "expired".into(),
     }
 }
@@ -70,15 +72,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_listed_with_what_is_left_of_its_time() {
+    fn row_shows_remaining_validity() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
-        let until = |end: SystemTime| {
-            let client = ApiClient { expires_at: Some(timestamp(end)), ..ApiClient::default() };
+        let row_until = |expiry: SystemTime| {
+            let client = ApiClient { expires_at: Some(timestamp(expiry)), ..ApiClient::default() };
             row(&client, now)
         };
-        let listed = until(now + Duration::from_secs(30 * 24 * 3600));
-        assert_eq!(listed["Role"], json!("viewer"));
-        assert_eq!(listed["ExpiresAt"], json!("in 4 weeks"));
-        assert_eq!(until(now)["ExpiresAt"], json!("expired"));
+        let actual = row_until(now + Duration::from_secs(30 * 24 * 3600));
+        assert_eq!(actual["Role"], json!("viewer"));
+        assert_eq!(actual["ExpiresAt"], json!("in 4 weeks"));
+        assert_eq!(row_until(now)["ExpiresAt"], json!("expired"));
     }
 }

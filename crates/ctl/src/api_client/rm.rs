@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveApiClientRequest;
 
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::output;
 
 /// Arguments of `client rm`.
@@ -21,11 +21,12 @@ impl RmFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for name in self.clients {
-            match ask!(client, remove_api_client, RemoveApiClientRequest { client: name.clone() }) {
+            match call!(client, remove_api_client, RemoveApiClientRequest { client: name.clone() })
+            {
                 Ok(_) => output::line(name)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

@@ -8,17 +8,17 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::{Cluster, ListNodesRequest, RotateRootCaRequest};
 
-use super::edit::cluster;
+use super::edit::get_cluster;
 use super::update;
-use crate::client::{Client, ask};
-use crate::failure::{interrupted, refuse};
+use crate::client::{Client, call};
+use crate::error::{interrupted, reject_unsupported};
 use crate::{input, output};
-use progress::{Progress, Screen};
+use progress::{ProgressPrinter, RotationProgress};
 
 /// Pause between two checks, far shorter than a rotation.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time without progress after which nodes that are down are reported; others are back by then.
-const STUCK: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `ca`.
 #[derive(Args)]
@@ -54,33 +54,33 @@ impl std::fmt::Debug for CaFlags {
 impl CaFlags {
     /// Shows the root, or replaces it and waits until that is done.
     pub async fn run(self, client: &Client) -> Result<()> {
-        self.check()?;
+        self.validate()?;
         if !self.rotate {
-            return show(client).await;
+            return print_root_ca(client).await;
         }
         let request = self.request().await?;
         if let Some(expiry) = self.cert_expiry {
-            update::SpecFlags::of_expiry(expiry).apply(client).await?;
+            update::SpecFlags::from_cert_expiry(expiry).apply(client).await?;
         }
-        let version = cluster(client).await?.meta.and_then(|m| m.version);
+        let version = get_cluster(client).await?.meta.and_then(|m| m.version);
         let request = RotateRootCaRequest { version, ..request };
-        ask!(client, rotate_root_ca, request)?;
+        call!(client, rotate_root_ca, request)?;
         if self.detach {
             return Ok(());
         }
         tokio::select! {
-            done = follow(client, self.quiet) => done?,
+            result = wait_for_rotation(client, self.quiet) => result?,
             _ = tokio::signal::ctrl_c() => {
-                output::note("Operation continuing in background.");
+                output::diagnostic("Operation continuing in background.");
                 return Err(interrupted());
             }
         }
-        note_former(&cluster(client).await?);
-        if self.quiet { Ok(()) } else { show(client).await }
+        warn_stale_clients(&get_cluster(client).await?);
+        if self.quiet { Ok(()) } else { print_root_ca(client).await }
     }
 
-    fn check(&self) -> Result<()> {
-        let given = [
+    fn validate(&self) -> Result<()> {
+        let flags = [
             ("ca-cert", self.ca_cert.is_some()),
             ("ca-key", self.ca_key.is_some()),
             ("cert-expiry", self.cert_expiry.is_some()),
@@ -89,13 +89,13 @@ impl CaFlags {
             ("quiet", self.quiet),
         ];
         if !self.rotate
-            && let Some((flag, _)) = given.iter().find(|(_, given)| *given)
+            && let Some((flag, _)) = flags.iter().find(|(_, is_set)| *is_set)
         {
             bail!("`--{flag}` flag requires the `--rotate` flag to update the CA");
         }
-        refuse("--external-ca", !self.external_ca.is_empty())?;
+        reject_unsupported("--external-ca", !self.external_ca.is_empty())?;
         if let Some(expiry) = self.cert_expiry {
-            update::check_expiry(expiry)?;
+            update::validate_expiry(expiry)?;
         }
         match (&self.ca_cert, &self.ca_key) {
             (Some(_), None) => {
@@ -113,15 +113,15 @@ impl CaFlags {
             return Ok(RotateRootCaRequest::default());
         };
         Ok(RotateRootCaRequest {
-            certificate_pem: read("--ca-cert", certificate).await?,
-            key_pem: read("--ca-key", key).await?,
+            certificate_pem: read_pem("--ca-cert", certificate).await?,
+            key_pem: read_pem("--ca-key", key).await?,
             ..RotateRootCaRequest::default()
         })
     }
 }
 
 /// Reads a file that must not be empty. It may be a pipe that a shell opens for `<(command)`.
-async fn read(flag: &str, path: &str) -> Result<String> {
+async fn read_pem(flag: &str, path: &str) -> Result<String> {
     let text = String::from_utf8(input::read(path).await.context(flag.to_owned())?);
     let text = text.with_context(|| format!("{flag} {path}"))?;
     if text.trim().is_empty() {
@@ -130,47 +130,53 @@ async fn read(flag: &str, path: &str) -> Result<String> {
     Ok(text)
 }
 
-async fn show(client: &Client) -> Result<()> {
-    let root = cluster(client).await?.root_ca.context("the manager sent no root")?;
+async fn print_root_ca(client: &Client) -> Result<()> {
+    let root = get_cluster(client).await?.root_ca.context("the manager sent no root")?;
     Ok(output::line(root.certificate_pem.trim_end())?)
 }
 
 /// Says which clients still trust a root that was replaced: they go on, but so would somebody who has its key.
-fn note_former(cluster: &Cluster) {
+fn warn_stale_clients(cluster: &Cluster) {
     let root = cluster.root_ca.as_ref().map_or("", |root| &root.digest);
-    let former: Vec<&str> =
-        cluster.api_clients.iter().filter(|c| c.root != root).map(|c| c.name.as_str()).collect();
-    if !former.is_empty() {
-        output::note(format_args!(
+    let stale: Vec<&str> = cluster
+        .api_clients
+        .iter()
+        .filter(|c| c.root_ca_digest != root)
+        .map(|c| c.name.as_str())
+        .collect();
+    if !stale.is_empty() {
+        output::diagnostic(format_args!(
             "These clients of Docker's API still trust the former root. If others may have its \
              key, make them anew with 'swarmctl client create': {}",
-            former.join(", ")
+            stale.join(", ")
         ));
     }
 }
 
 /// Shows the progress until all nodes use the new root. Fails if only nodes are left that cannot continue by themselves.
-async fn follow(client: &Client, quiet: bool) -> Result<()> {
-    let mut screen = Screen::new(quiet);
-    let (mut last, mut moved) = (None, Instant::now());
+async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
+    let mut printer = ProgressPrinter::new(quiet);
+    let (mut last, mut changed_at) = (None, Instant::now());
     loop {
-        let cluster = cluster(client).await?;
-        let nodes = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
+        let cluster = get_cluster(client).await?;
+        let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         let root = cluster.root_ca.context("the manager sent no root")?;
-        let progress = Progress::of(&root, &nodes);
-        screen.show(&progress)?;
+        let progress = RotationProgress::new(&root, &nodes);
+        printer.print(&progress)?;
         if progress.is_done() {
             return Ok(());
         }
         if last.as_ref() != Some(&progress) {
-            (last, moved) = (Some(progress), Instant::now());
-        } else if let Some(absent) = progress.absent().filter(|_| moved.elapsed() >= STUCK) {
+            (last, changed_at) = (Some(progress), Instant::now());
+        } else if let Some(unavailable) =
+            progress.unavailable().filter(|_| changed_at.elapsed() >= STALL_TIMEOUT)
+        {
             bail!(
-                "the rotation waits for {absent}, and goes on in the background: it ends when they \
+                "the rotation waits for {unavailable}, and goes on in the background: it ends when they \
                  are back, or removed with 'swarmctl node rm --force'"
             );
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -191,38 +197,38 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_do_not_go_together_are_refused_in_dockers_words() {
+    fn rejects_invalid_flag_combinations() {
         let file = || Some("x".to_owned());
-        let said = |flags: CaFlags| flags.check().unwrap_err().to_string();
+        let error = |flags: CaFlags| flags.validate().unwrap_err().to_string();
         assert_eq!(
-            said(CaFlags { rotate: false, ca_cert: file(), ..flags() }),
+            error(CaFlags { rotate: false, ca_cert: file(), ..flags() }),
             "`--ca-cert` flag requires the `--rotate` flag to update the CA"
         );
-        assert!(said(CaFlags { ca_cert: file(), ..flags() }).contains("requires that a --ca-key"));
-        assert!(said(CaFlags { ca_key: file(), ..flags() }).contains("requires that a --ca-cert"));
+        assert!(error(CaFlags { ca_cert: file(), ..flags() }).contains("requires that a --ca-key"));
+        assert!(error(CaFlags { ca_key: file(), ..flags() }).contains("requires that a --ca-cert"));
         assert_eq!(
-            said(CaFlags { external_ca: vec!["x".into()], ..flags() }),
+            error(CaFlags { external_ca: vec!["x".into()], ..flags() }),
             "--external-ca is not supported yet"
         );
         let short = Some(Duration::from_secs(60));
-        assert!(said(CaFlags { cert_expiry: short, ..flags() }).contains("1h0m0s"));
-        assert!(flags().check().is_ok());
+        assert!(error(CaFlags { cert_expiry: short, ..flags() }).contains("1h0m0s"));
+        assert!(flags().validate().is_ok());
     }
 
     #[tokio::test]
-    async fn a_file_that_is_missing_or_empty_is_named() {
-        let missing = format!("{:#}", read("--ca-key", "/nonexistent/key").await.unwrap_err());
+    async fn reports_missing_or_empty_file() {
+        let missing = format!("{:#}", read_pem("--ca-key", "/nonexistent/key").await.unwrap_err());
         assert!(missing.starts_with("--ca-key: cannot read /nonexistent/key: "), "{missing}");
-        let empty = read("--ca-cert", "/dev/null").await.unwrap_err().to_string();
+        let empty = read_pem("--ca-cert", "/dev/null").await.unwrap_err().to_string();
         assert_eq!(empty, "--ca-cert /dev/null: the file is empty");
     }
 
     #[tokio::test]
-    async fn a_key_may_come_from_another_program() {
+    async fn reads_key_from_pipe() {
         let (reader, mut writer) = std::io::pipe().unwrap();
         std::io::Write::write_all(&mut writer, b"a key").unwrap();
         drop(writer);
         let path = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&reader));
-        assert_eq!(read("--ca-key", &path).await.unwrap(), "a key");
+        assert_eq!(read_pem("--ca-key", &path).await.unwrap(), "a key");
     }
 }

@@ -9,57 +9,60 @@ use swarm_api::{
     ListStackQuotasRequest, NodeDiagnosis, RunState, StackQuotaStatus,
 };
 
-use crate::client::{Client, ask, local};
-use crate::failure::Quiet;
-use crate::inspect::FormFlags;
+use crate::client::{Client, call, local_response};
+use crate::error::SilentExit;
+use crate::inspect::FormatFlags;
 use crate::output;
 
 /// Exit code when something is wrong.
-const WRONG: u8 = 1;
+const EXIT_UNHEALTHY: u8 = 1;
 
 /// Flags of `doctor`.
 #[derive(Args, Debug)]
 pub struct DoctorFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
 }
 
 impl DoctorFlags {
     /// Runs the tests through this node, which asks the others. Fails if anything is wrong.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let form = self.form.read()?;
+        let format = self.format.parse()?;
         let info = client.info().await?;
-        let mut found = local(client.node().diagnose(DiagnoseRequest {}).await)?;
-        let listed = if info.control_available {
-            ask!(client, list_services, ListServicesRequest::default()).ok()
+        let mut report = local_response(client.node().diagnose(DiagnoseRequest {}).await)?;
+        let response = if info.control_available {
+            call!(client, list_services, ListServicesRequest::default()).ok()
         } else {
             None
         };
-        match listed {
-            Some(listed) => {
-                found.findings.extend(short_of_tasks(&listed));
-                match ask!(client, list_stack_quotas, ListStackQuotasRequest {}) {
-                    Ok(listed) => found.findings.extend(listed.quotas.iter().flat_map(over_quota)),
-                    Err(error) => found.unchecked.push(format!("stack quotas: {error}")),
+        match response {
+            Some(response) => {
+                report.findings.extend(degraded_services(&response));
+                match call!(client, list_stack_quotas, ListStackQuotasRequest {}) {
+                    Ok(response) => {
+                        report.findings.extend(response.quotas.iter().flat_map(over_quota))
+                    }
+                    Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),
                 }
             }
             None => {
-                let why = "whether services have all their tasks: only managers with a leader know";
-                found.unchecked.push(why.into());
+                let message =
+                    "whether services have all their tasks: only managers with a leader know";
+                report.skipped_checks.push(message.into());
             }
         }
-        match form {
-            Some(form) => output::raw(form.write(&shape(&found))?.as_bytes())?,
-            None => output::line(pretty(&found))?,
+        match format {
+            Some(format) => output::raw(format.render(&to_json(&report))?.as_bytes())?,
+            None => output::line(pretty(&report))?,
         }
-        if is_healthy(&found) { Ok(()) } else { Err(Quiet(WRONG).into()) }
+        if is_healthy(&report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
     }
 }
 
 /// Services that have fewer running tasks than they should.
-fn short_of_tasks(listed: &ListServicesResponse) -> Vec<Finding> {
+fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
     let finding = |service: &swarm_api::Service| {
-        let counts = listed.counts.get(&service.id)?;
+        let counts = response.counts.get(&service.id)?;
         let name = service.spec_name();
         let problem = match &service.job_status {
             Some(status) => {
@@ -75,7 +78,7 @@ fn short_of_tasks(listed: &ListServicesResponse) -> Vec<Finding> {
             remedy: format!("'swarmctl service ps {name}' says why"),
         })
     };
-    listed.services.iter().filter_map(finding).collect()
+    response.services.iter().filter_map(finding).collect()
 }
 
 /// Returns the resources of which a stack uses more than its quota. The shared quota is skipped: it also
@@ -96,65 +99,65 @@ fn over_quota(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn is_healthy(found: &DiagnoseResponse) -> bool {
-    found.findings.is_empty() && found.nodes.iter().all(|node| node.findings.is_empty())
+fn is_healthy(report: &DiagnoseResponse) -> bool {
+    report.findings.is_empty() && report.nodes.iter().all(|node| node.findings.is_empty())
 }
 
-fn pretty(found: &DiagnoseResponse) -> String {
+fn pretty(report: &DiagnoseResponse) -> String {
     let mut lines = Vec::new();
-    for node in &found.nodes {
+    for node in &report.nodes {
         let state = match node.findings.len() {
             0 => "well".to_owned(),
             1 => "1 thing is wrong".to_owned(),
-            many => format!("{many} things are wrong"),
+            count => format!("{count} things are wrong"),
         };
-        lines.push(format!("{}: {state} (tried {})", node.hostname, counted(&node.tried)));
+        lines.push(format!("{}: {state} (tried {})", node.hostname, format_counts(&node.checks)));
         if !node.repairs.is_empty() {
-            lines.push(format!("  repaired since its start: {}", counted(&node.repairs)));
+            lines.push(format!("  repaired since its start: {}", format_counts(&node.repairs)));
         }
-        node.findings.iter().for_each(|finding| tell(&mut lines, finding));
+        node.findings.iter().for_each(|finding| push_finding(&mut lines, finding));
     }
-    if !found.findings.is_empty() {
+    if !report.findings.is_empty() {
         lines.push("cluster:".to_owned());
-        found.findings.iter().for_each(|finding| tell(&mut lines, finding));
+        report.findings.iter().for_each(|finding| push_finding(&mut lines, finding));
     }
-    lines.extend(found.unchecked.iter().map(|what| format!("not checked: {what}")));
+    lines.extend(report.skipped_checks.iter().map(|check| format!("not checked: {check}")));
     lines.join("\n")
 }
 
-fn tell(lines: &mut Vec<String>, finding: &Finding) {
+fn push_finding(lines: &mut Vec<String>, finding: &Finding) {
     lines.push(format!("  {}: {}", finding.subject, finding.problem));
     lines.push(format!("    {}", finding.remedy));
 }
 
 /// `2 names, 3 networks`, in order.
-fn counted<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> String {
-    let mut words: Vec<String> =
+fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> String {
+    let mut items: Vec<String> =
         counts.into_iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-    words.sort_by(|a, b| a.split_once(' ').map(|a| a.1).cmp(&b.split_once(' ').map(|b| b.1)));
-    if words.is_empty() { "nothing".into() } else { words.join(", ") }
+    items.sort_by(|a, b| a.split_once(' ').map(|a| a.1).cmp(&b.split_once(' ').map(|b| b.1)));
+    if items.is_empty() { "nothing".into() } else { items.join(", ") }
 }
 
-fn shape(found: &DiagnoseResponse) -> Value {
-    let findings = |all: &[Finding]| -> Vec<Value> {
-        let one =
+fn to_json(report: &DiagnoseResponse) -> Value {
+    let findings = |findings: &[Finding]| -> Vec<Value> {
+        let entry =
             |f: &Finding| json!({"Subject": f.subject, "Problem": f.problem, "Remedy": f.remedy});
-        all.iter().map(one).collect()
+        findings.iter().map(entry).collect()
     };
     let node = |node: &NodeDiagnosis| {
         json!({
             "ID": node.node_id,
             "Hostname": node.hostname,
             "Findings": findings(&node.findings),
-            "Tried": node.tried,
+            "Tried": node.checks,
             "Repairs": node.repairs,
         })
     };
     json!({
-        "Healthy": is_healthy(found),
-        "Nodes": found.nodes.iter().map(node).collect::<Vec<_>>(),
-        "Findings": findings(&found.findings),
-        "Unchecked": found.unchecked,
+        "Healthy": is_healthy(report),
+        "Nodes": report.nodes.iter().map(node).collect::<Vec<_>>(),
+        "Findings": findings(&report.findings),
+        "Unchecked": report.skipped_checks,
     })
 }
 
@@ -165,30 +168,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_said_with_its_node_and_what_to_do() {
+    fn prints_findings_with_node_and_remedy() {
         let mut node = NodeDiagnosis { hostname: "w1".into(), ..NodeDiagnosis::default() };
-        node.tried.insert("names".into(), 4);
-        node.tried.insert("addresses".into(), 12);
-        let mut found = DiagnoseResponse { nodes: vec![node], ..DiagnoseResponse::default() };
-        assert!(is_healthy(&found));
-        assert_eq!(pretty(&found), "w1: well (tried 12 addresses, 4 names)");
-        found.nodes[0].repairs.insert("route".into(), 2);
-        found.nodes[0].findings.push(Finding {
+        node.checks.insert("names".into(), 4);
+        node.checks.insert("addresses".into(), 12);
+        let mut report = DiagnoseResponse { nodes: vec![node], ..DiagnoseResponse::default() };
+        assert!(is_healthy(&report));
+        assert_eq!(pretty(&report), "w1: well (tried 12 addresses, 4 names)");
+        report.nodes[0].repairs.insert("route".into(), 2);
+        report.nodes[0].findings.push(Finding {
             subject: "name web.net".into(),
             problem: "no answer".into(),
             remedy: "restart swarmd".into(),
         });
-        found.unchecked.push("anything on node w2".into());
-        assert!(!is_healthy(&found));
+        report.skipped_checks.push("anything on node w2".into());
+        assert!(!is_healthy(&report));
         let expected = "w1: 1 thing is wrong (tried 12 addresses, 4 names)\n  \
                         repaired since its start: 2 route\n  name web.net: no answer\n    \
                         restart swarmd\nnot checked: anything on node w2";
-        assert_eq!(pretty(&found), expected);
-        assert_eq!(shape(&found)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
+        assert_eq!(pretty(&report), expected);
+        assert_eq!(to_json(&report)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
     }
 
     #[test]
-    fn a_stack_above_its_quota_is_reported() {
+    fn reports_stack_over_quota() {
         let replicas =
             |count| Some(swarm_api::StackQuota { replicas: Some(count), ..Default::default() });
         let problems = |stack: &str, used| {
@@ -201,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_lacks_tasks_is_told() {
+    fn reports_service_with_missing_tasks() {
         let service = Service { id: "s".into(), ..Service::default() };
         let counts = ServiceCounts { running: 1, desired: 3, ..ServiceCounts::default() };
-        let listed = |counts| ListServicesResponse {
+        let response = |counts| ListServicesResponse {
             services: vec![service.clone()],
             counts: [("s".into(), counts)].into(),
         };
-        assert_eq!(short_of_tasks(&listed(counts))[0].problem, "1 of 3 tasks run");
-        assert!(short_of_tasks(&listed(ServiceCounts::default())).is_empty());
+        assert_eq!(degraded_services(&response(counts))[0].problem, "1 of 3 tasks run");
+        assert!(degraded_services(&response(ServiceCounts::default())).is_empty());
     }
 }

@@ -13,36 +13,37 @@ use swarm_api::{
 };
 use tokio::time::timeout;
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::engine::{Engine, path};
-use crate::inspect::FormFlags;
+use crate::inspect::FormatFlags;
 use crate::output;
 
 /// Prefix length of every IPv6 subnet that is cut from a pool.
-const SIX: u32 = 64;
+const IPV6_PREFIX_LEN: u32 = 64;
 
 /// How long the engine may take, which itself waits for the cluster's leader.
-const ENGINE_WITHIN: Duration = Duration::from_secs(5);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `info`.
 #[derive(Args, Debug)]
 pub struct InfoFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
 }
 
 impl InfoFlags {
     /// Shows this node and its cluster.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let form = self.form.read()?;
+        let format = self.format.parse()?;
         let info = client.info().await?;
-        let settings = async { if info.control_available { cluster(client).await } else { None } };
-        let (cluster, engine) = join(settings, engine(client)).await;
-        match form {
+        let settings =
+            async { if info.control_available { try_get_cluster(client).await } else { None } };
+        let (cluster, engine) = join(settings, engine_info(client)).await;
+        match format {
             None => output::line(pretty(&info, cluster.as_ref(), &engine))?,
-            Some(form) => {
-                let shown = shape(&info, cluster.as_ref(), engine);
-                output::raw(form.write(&shown.into())?.as_bytes())?;
+            Some(format) => {
+                let fields = to_json(&info, cluster.as_ref(), engine);
+                output::raw(format.render(&fields.into())?.as_bytes())?;
             }
         }
         Ok(())
@@ -50,14 +51,14 @@ impl InfoFlags {
 }
 
 /// The cluster's settings; `None` if they cannot be read, because the rest is worth showing.
-async fn cluster(client: &Client) -> Option<Cluster> {
-    ask!(client, get_cluster, GetClusterRequest {}).ok()?.cluster
+async fn try_get_cluster(client: &Client) -> Option<Cluster> {
+    call!(client, get_cluster, GetClusterRequest {}).ok()?.cluster
 }
 
 /// What Docker's API tells of the node; nothing if it does not answer, because the rest is worth showing.
-async fn engine(client: &Client) -> Map<String, Value> {
-    let engine = Engine::of(client, None);
-    match timeout(ENGINE_WITHIN, engine.get(path(&["info"], &[]))).await {
+async fn engine_info(client: &Client) -> Map<String, Value> {
+    let engine = Engine::new(client, None);
+    match timeout(ENGINE_TIMEOUT, engine.get(path(&["info"], &[]))).await {
         Ok(Ok(Value::Object(fields))) => fields,
         _ => Map::new(),
     }
@@ -66,7 +67,7 @@ async fn engine(client: &Client) -> Map<String, Value> {
 /// The address pools of networks, and the prefix length of their subnets.
 fn pools(cluster: Option<&Cluster>) -> Vec<(String, u32)> {
     let Some(cluster) = cluster else { return Vec::new() };
-    let size = |pool: &str| if pool.contains(':') { SIX } else { cluster.subnet_size };
+    let size = |pool: &str| if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
     cluster.default_addr_pool.iter().map(|pool| (pool.clone(), size(pool))).collect()
 }
 
@@ -83,28 +84,28 @@ fn state(info: &InfoResponse) -> &'static str {
 /// The default user namespace of containers.
 fn default_userns(cluster: &Cluster) -> &'static str {
     match cluster.spec.as_ref().map_or(Userns::Default, |spec| spec.default_userns()) {
-        Userns::Default => userns::word(Userns::Host),
-        said => userns::word(said),
+        Userns::Default => userns::as_str(Userns::Host),
+        mode => userns::as_str(mode),
     }
 }
 
 /// The default access to Docker's API for containers that mount its socket.
 fn default_docker_socket(cluster: &Cluster) -> &'static str {
-    let said = cluster.spec.as_ref().map(ClusterSpec::default_docker_socket);
-    docker_socket::word(docker_socket::decide(DockerSocket::Default, said.unwrap_or_default()))
+    let mode = cluster.spec.as_ref().map(ClusterSpec::default_docker_socket);
+    docker_socket::as_str(docker_socket::resolve(DockerSocket::Default, mode.unwrap_or_default()))
 }
 
 /// What Docker's users look for, and more.
-fn shape(
+fn to_json(
     info: &InfoResponse,
     cluster: Option<&Cluster>,
     engine: Map<String, Value>,
 ) -> Map<String, Value> {
     let pool = |(base, size): &(String, u32)| json!({"Base": base, "Size": size});
-    let mut all = Map::new();
-    all.insert("Swarm".into(), json!({"LocalNodeState": state(info), "NodeID": info.node_id}));
-    all.extend(engine);
-    let own = json!({
+    let mut fields = Map::new();
+    fields.insert("Swarm".into(), json!({"LocalNodeState": state(info), "NodeID": info.node_id}));
+    fields.extend(engine);
+    let extra = json!({
         "Name": info.hostname,
         "ServerVersion": info.version,
         "State": state(info),
@@ -119,16 +120,16 @@ fn shape(
         "DefaultUserns": cluster.map(default_userns),
         "DefaultDockerSocket": cluster.map(default_docker_socket),
     });
-    all.extend(own.as_object().cloned().unwrap_or_default());
-    all
+    fields.extend(extra.as_object().cloned().unwrap_or_default());
+    fields
 }
 
 /// The host, its containers and images.
-fn host(engine: &Map<String, Value>) -> Vec<String> {
+fn host_lines(engine: &Map<String, Value>) -> Vec<String> {
     let number = |key: &str| engine.get(key).and_then(Value::as_u64);
     let text = |key: &str| engine.get(key).and_then(Value::as_str).map(str::to_owned);
     let running = number("ContainersRunning").unwrap_or_default();
-    let containers = number("Containers").map(|all| format!("{all} ({running} running)"));
+    let containers = number("Containers").map(|total| format!("{total} ({running} running)"));
     let lines = [
         ("Containers", containers),
         ("Images", number("Images").map(|images| images.to_string())),
@@ -171,7 +172,7 @@ fn pretty(info: &InfoResponse, cluster: Option<&Cluster>, engine: &Map<String, V
         lines.push(" Manager Addresses:".into());
         lines.extend(info.managers.iter().map(|manager| format!("  {manager}")));
     }
-    lines.extend(host(engine));
+    lines.extend(host_lines(engine));
     lines.join("\n")
 }
 
@@ -180,13 +181,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_outside_of_clusters_shows_no_cluster() {
+    fn inactive_node_omits_cluster_fields() {
         let info = InfoResponse { hostname: "h".into(), version: "1".into(), ..Default::default() };
         assert_eq!(pretty(&info, None, &Map::new()), "Name: h\nVersion: 1\nSwarm: inactive");
     }
 
     #[test]
-    fn an_error_is_shown() {
+    fn prints_node_error() {
         let info = InfoResponse {
             state: LocalState::Error.into(),
             error: "no route".into(),
@@ -196,15 +197,15 @@ mod tests {
     }
 
     #[test]
-    fn docker_s_fields_are_there_even_if_the_engine_is_silent() {
+    fn includes_docker_fields_without_engine_info() {
         let info = InfoResponse { node_id: "n1".into(), ..Default::default() };
-        let silent = shape(&info, None, Map::new());
-        assert_eq!(silent["Swarm"]["LocalNodeState"], "inactive");
-        let told = json!({"NCPU": 4, "MemTotal": 1 << 30, "Swarm": {"NodeID": "n1", "Nodes": 3}});
-        let Value::Object(told) = told else { unreachable!("it is an object") };
-        assert_eq!(host(&told), ["CPUs: 4", "Total Memory: 1GiB"]);
-        let all = shape(&info, None, told);
-        assert_eq!((&all["NCPU"], &all["Swarm"]["Nodes"]), (&json!(4), &json!(3)));
-        assert_eq!(all["NodeID"], "n1");
+        let fallback = to_json(&info, None, Map::new());
+        assert_eq!(fallback["Swarm"]["LocalNodeState"], "inactive");
+        let engine = json!({"NCPU": 4, "MemTotal": 1 << 30, "Swarm": {"NodeID": "n1", "Nodes": 3}});
+        let Value::Object(engine) = engine else { unreachable!("it is an object") };
+        assert_eq!(host_lines(&engine), ["CPUs: 4", "Total Memory: 1GiB"]);
+        let fields = to_json(&info, None, engine);
+        assert_eq!((&fields["NCPU"], &fields["Swarm"]["Nodes"]), (&json!(4), &json!(3)));
+        assert_eq!(fields["NodeID"], "n1");
     }
 }

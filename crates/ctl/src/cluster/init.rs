@@ -8,12 +8,12 @@ use swarm_api::{InitRequest, NodeAvailability, data_path};
 use tokio::time::{Instant, sleep};
 
 use super::{Availability, Role, join_command, unlock_key, update};
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::output;
 
 /// Time for the first manager to become leader, which takes a second or two.
-const READY_WITHIN: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(50);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Flags of `init`.
 #[derive(Args, Debug)]
@@ -48,7 +48,7 @@ pub struct InitFlags {
 
 impl InitFlags {
     fn request(&self) -> Result<InitRequest> {
-        self.spec.check()?;
+        self.spec.validate()?;
         data_path::port(self.data_path_port)?;
         Ok(InitRequest {
             listen_addr: self.listen_addr.clone(),
@@ -64,10 +64,10 @@ impl InitFlags {
 
     /// Creates the cluster and shows how others join.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let made = local(client.node().init(self.request()?).await)?;
+        let response = local_response(client.node().init(self.request()?).await)?;
         wait_until_serving(client).await?;
-        let locks = self.spec.changes_something() && self.spec.apply(client).await?;
-        let node_id = made.node_id;
+        let is_locked = self.spec.has_changes() && self.spec.apply(client).await?;
+        let node_id = response.node_id;
         output::line(format_args!(
             "Swarm initialized: current node ({node_id}) is now a manager.\n"
         ))?;
@@ -77,9 +77,9 @@ impl InitFlags {
             "To add a manager to this swarm, run 'swarmctl join-token manager' and follow the \
              instructions.",
         )?;
-        if locks {
+        if is_locked {
             output::line("")?;
-            unlock_key::show(client).await?;
+            unlock_key::print_key(client).await?;
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl InitFlags {
 
 /// Waits until the new manager answers for the cluster.
 async fn wait_until_serving(client: &Client) -> Result<()> {
-    let deadline = Instant::now() + READY_WITHIN;
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let info = client.info().await?;
         if info.control_available {
@@ -96,6 +96,6 @@ async fn wait_until_serving(client: &Client) -> Result<()> {
         if Instant::now() >= deadline {
             bail!("the cluster was made, but its manager does not serve yet: {}", info.error);
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -11,14 +11,14 @@ use swarm_api::{JoinRequest, NodeAvailability};
 use tokio::time::timeout;
 
 use super::{Availability, Role};
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::{input, output};
 
 /// Longest wait, which is Docker's.
-const JOIN_WITHIN: Duration = Duration::from_secs(20);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Environment variable with the token, which keeps it out of the process's arguments.
-const TOKEN_VARIABLE: &str = "SWARM_JOIN_TOKEN";
+const TOKEN_ENV: &str = "SWARM_JOIN_TOKEN";
 
 /// Flags of `join`.
 #[derive(Args)]
@@ -26,7 +26,7 @@ pub struct JoinFlags {
     /// Token from 'swarmctl join-token worker|manager'
     #[arg(
         long,
-        env = TOKEN_VARIABLE,
+        env = TOKEN_ENV,
         hide_env_values = true,
         required_unless_present = "token_file"
     )]
@@ -68,7 +68,7 @@ impl JoinFlags {
             }
             (None, token) => {
                 let token = token.unwrap_or_default();
-                hide(&token);
+                reexec_without_token(&token);
                 token
             }
         };
@@ -81,13 +81,13 @@ impl JoinFlags {
             availability: NodeAvailability::from(self.availability).into(),
         };
         let mut node = client.node();
-        let Ok(answer) = timeout(JOIN_WITHIN, node.join(request)).await else {
+        let Ok(result) = timeout(JOIN_TIMEOUT, node.join(request)).await else {
             bail!(
                 "timeout was reached before the node joined; the attempt continues in the \
                  background: see 'swarmctl info' for how it goes"
             );
         };
-        let role = match local(answer)?.role() {
+        let role = match local_response(result)?.role() {
             swarm_api::NodeRole::Manager => Role::Manager,
             swarm_api::NodeRole::Worker => Role::Worker,
         };
@@ -97,19 +97,19 @@ impl JoinFlags {
 
 /// Restarts this program without the token among its arguments, because every user of the host could read it there while
 /// the program waits for the managers. If that fails, it continues as it is.
-fn hide(token: &str) {
+fn reexec_without_token(token: &str) {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     if let Some(rest) = without_token(args) {
-        let mut again = Command::new("/proc/self/exe");
+        let mut command = Command::new("/proc/self/exe");
         // `exec` returns only if it fails.
-        let _ = again.arg0(name).args(rest).env(TOKEN_VARIABLE, token).exec();
+        let _ = command.arg0(name).args(rest).env(TOKEN_ENV, token).exec();
     }
 }
 
 /// The arguments without `--token`; `None` if there is no such argument.
 fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
-    let (mut rest, mut found) = (Vec::new(), false);
+    let (mut rest, mut has_token) = (Vec::new(), false);
     while let Some(arg) = args.next() {
         if arg == "--" {
             rest.push(arg);
@@ -117,15 +117,15 @@ fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsStrin
             break;
         }
         if arg == "--token" {
-            found = true;
+            has_token = true;
             args.next();
         } else if arg.as_encoded_bytes().starts_with(b"--token=") {
-            found = true;
+            has_token = true;
         } else {
             rest.push(arg);
         }
     }
-    found.then_some(rest)
+    has_token.then_some(rest)
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_token_is_taken_from_the_arguments_however_it_was_given() {
+    fn strips_token_in_both_flag_forms() {
         let without = |args: &str| {
             let rest = without_token(args.split(' ').map(OsString::from))?;
             Some(rest.join(OsStr::new(" ")).into_string().unwrap())

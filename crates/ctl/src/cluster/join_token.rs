@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::{Cluster, JoinTokens, UpdateClusterRequest};
 
 use super::Role;
-use super::edit::{change, cluster};
+use super::edit::{get_cluster, update_cluster};
 use crate::client::Client;
 use crate::output;
 
@@ -31,7 +31,7 @@ impl JoinTokenFlags {
             rotate(client, self.role).await?;
         }
         if self.quiet {
-            let cluster = cluster(client).await?;
+            let cluster = get_cluster(client).await?;
             return Ok(output::line(token(&cluster, self.role)?)?);
         }
         if self.rotate {
@@ -45,7 +45,7 @@ impl JoinTokenFlags {
 
 /// The command with which a node joins as `role` through this node.
 pub async fn join_command(client: &Client, role: Role) -> Result<String> {
-    let cluster = cluster(client).await?;
+    let cluster = get_cluster(client).await?;
     let addr = client.info().await?.addr;
     Ok(format!("swarmctl join --token {} {addr}", token(&cluster, role)?))
 }
@@ -68,5 +68,5 @@ async fn rotate(client: &Client, role: Role) -> Result<Cluster> {
         request.rotate_worker_token = role == Role::Worker;
         request.rotate_manager_token = role == Role::Manager;
     };
-    change(client, rotate).await
+    update_cluster(client, rotate).await
 }

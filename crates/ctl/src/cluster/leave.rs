@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::LeaveRequest;
 
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::output;
 
 /// Flags of `leave`.
@@ -18,9 +18,10 @@ pub struct LeaveFlags {
 impl LeaveFlags {
     /// Leaves the cluster. The node stays listed as down until 'node rm'.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let left = local(client.node().leave(LeaveRequest { force: self.force }).await)?;
-        if !left.lost.is_empty() {
-            output::note(format_args!("warning: {}", left.lost));
+        let response =
+            local_response(client.node().leave(LeaveRequest { force: self.force }).await)?;
+        if !response.warning.is_empty() {
+            output::diagnostic(format_args!("warning: {}", response.warning));
         }
         Ok(output::line("Node left the swarm.")?)
     }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::{RebalanceRequest, RebalanceResponse};
 
-use crate::client::{Client, ask};
-use crate::order::natural;
+use crate::client::{Client, call};
+use crate::natural_sort::natural_cmp;
 use crate::{output, table};
 
 /// Flags of `rebalance`.
@@ -24,28 +24,28 @@ impl RebalanceFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let request =
             RebalanceRequest { max_moves: self.max_moves.unwrap_or(0), dry_run: self.dry_run };
-        let answer = ask!(client, rebalance, request)?;
-        Ok(output::page(&told(answer, self.dry_run))?)
+        let response = call!(client, rebalance, request)?;
+        Ok(output::multiline(&format_moves(response, self.dry_run))?)
     }
 }
 
-fn told(mut answer: RebalanceResponse, dry_run: bool) -> String {
-    let count = answer.moves.len();
+fn format_moves(mut response: RebalanceResponse, dry_run: bool) -> String {
+    let count = response.moves.len();
     if count == 0 {
-        let why = "tasks with files or ports that only one can have stay";
-        return format!("No move would make the nodes more equal ({why}).\n");
+        let hint = "tasks with files or ports that only one can have stay";
+        return format!("No move would make the nodes more equal ({hint}).\n");
     }
-    answer.moves.sort_by(|a, b| natural(&a.name, &b.name));
+    response.moves.sort_by(|a, b| natural_cmp(&a.name, &b.name));
     let mut lines = vec!["TASK\tFROM\tTO\tWHY".to_owned()];
     let row = |m: &swarm_api::TaskMove| format!("{}\t{}\t{}\t{}", m.name, m.from, m.to, m.reason);
-    lines.extend(answer.moves.iter().map(row));
+    lines.extend(response.moves.iter().map(row));
     let tasks = if count == 1 { "1 task".to_owned() } else { format!("{count} tasks") };
-    let end = if dry_run {
+    let summary = if dry_run {
         format!("{tasks} would move. Nothing was changed.")
     } else {
         format!("{tasks} will move: each stops when another one runs in its place.")
     };
-    format!("{}\n{end}\n", table::align(&lines))
+    format!("{}\n{summary}\n", table::align(&lines))
 }
 
 #[cfg(test)]
@@ -55,17 +55,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_move_says_why_and_a_balanced_cluster_says_so() {
-        let one = TaskMove {
+    fn formats_moves_and_balanced_cluster() {
+        let task_move = TaskMove {
             name: "web.1".into(),
             from: "m1".into(),
             to: "w1".into(),
             reason: "rebalanced: 3 tasks are on m1, 0 on w1".into(),
         };
-        let text = told(RebalanceResponse { moves: vec![one] }, true);
+        let text = format_moves(RebalanceResponse { moves: vec![task_move] }, true);
         assert!(text.contains("web.1     m1        w1        rebalanced: 3 tasks"), "{text}");
         assert!(text.ends_with("\n\n1 task would move. Nothing was changed.\n"), "{text}");
-        let none = told(RebalanceResponse::default(), false);
+        let none = format_moves(RebalanceResponse::default(), false);
         assert!(none.starts_with("No move would make the nodes more equal"), "{none}");
     }
 }

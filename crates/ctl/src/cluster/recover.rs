@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Error, Result, anyhow};
 use clap::Args;
 
-use crate::failure::Quiet;
+use crate::error::SilentExit;
 
 /// The daemon's program beside this one.
-const DAEMON: &str = "swarmd";
+const DAEMON_BINARY: &str = "swarmd";
 
 /// Flags of `cluster recover`.
 #[derive(Args, Debug)]
@@ -48,7 +48,7 @@ pub struct RecoverFlags {
 impl RecoverFlags {
     /// Replaces this process by the daemon's program.
     pub fn run(self) -> Result<()> {
-        let mut words = vec![
+        let mut options = vec![
             ("--state-dir", self.state_dir.into_os_string()),
             ("--advertise-addr", self.advertise_addr.into()),
         ];
@@ -57,39 +57,41 @@ impl RecoverFlags {
             ("--data-path-addr", self.data_path_addr),
             ("--hostname", self.hostname),
         ];
-        words.extend(optional.into_iter().filter_map(|(flag, v)| Some((flag, v?.into()))));
-        let mut line: Vec<OsString> =
-            words.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
-        line.extend(["recover".into(), "--from".into(), self.from.into_os_string()]);
+        options.extend(optional.into_iter().filter_map(|(flag, v)| Some((flag, v?.into()))));
+        let mut args: Vec<OsString> =
+            options.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
+        args.extend(["recover".into(), "--from".into(), self.from.into_os_string()]);
         if let Some(file) = self.key_file {
-            line.extend(["--key-file".into(), file.into_os_string()]);
+            args.extend(["--key-file".into(), file.into_os_string()]);
         }
-        let given = [("--dry-run", self.dry_run), ("--yes", self.yes)];
-        line.extend(given.into_iter().filter(|(_, given)| *given).map(|(flag, _)| flag.into()));
-        Err(become_daemon(&line))
+        let switches = [("--dry-run", self.dry_run), ("--yes", self.yes)];
+        args.extend(
+            switches.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.into()),
+        );
+        Err(exec_daemon(&args))
     }
 }
 
 /// Replaces this process by the daemon's program. Returns only the error if that fails.
-pub fn become_daemon(arguments: &[OsString]) -> Error {
-    let program = program();
-    let error = Command::new(&program).args(arguments).exec();
-    anyhow!("cannot run {}: {error}", program.display())
+pub fn exec_daemon(arguments: &[OsString]) -> Error {
+    let binary = daemon_path();
+    let error = Command::new(&binary).args(arguments).exec();
+    anyhow!("cannot run {}: {error}", binary.display())
 }
 
 /// What the daemon's program writes. It may ask the user for a key meanwhile, and says itself what goes wrong.
-pub fn ask_daemon(arguments: &[OsString]) -> Result<Vec<u8>> {
-    let program = program();
-    let mut command = Command::new(&program);
+pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
+    let binary = daemon_path();
+    let mut command = Command::new(&binary);
     let command = command.args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit());
-    let done = command.output().with_context(|| format!("cannot run {}", program.display()))?;
-    match done.status.code() {
-        Some(0) => Ok(done.stdout),
-        code => Err(Quiet(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)).into()),
+    let output = command.output().with_context(|| format!("cannot run {}", binary.display()))?;
+    match output.status.code() {
+        Some(0) => Ok(output.stdout),
+        code => Err(SilentExit(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)).into()),
     }
 }
 
-fn program() -> PathBuf {
-    let beside = std::env::current_exe().map(|own| own.with_file_name(DAEMON));
-    beside.ok().filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(DAEMON))
+fn daemon_path() -> PathBuf {
+    let sibling = std::env::current_exe().map(|exe| exe.with_file_name(DAEMON_BINARY));
+    sibling.ok().filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(DAEMON_BINARY))
 }

@@ -2,9 +2,9 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use swarm_api::{FoundManager, SetManagersRequest};
+use swarm_api::{ManagerProbeResult, SetManagersRequest};
 
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::output;
 
 /// Flags of `cluster set-managers`.
@@ -19,16 +19,18 @@ impl SetManagersFlags {
     /// Has the node look for managers at the addresses, and prints which it found.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = SetManagersRequest { addrs: self.addrs };
-        let managers = local(client.node().set_managers(request).await)?.managers;
-        let (found, missing): (Vec<&FoundManager>, Vec<&FoundManager>) =
+        let managers = local_response(client.node().set_managers(request).await)?.managers;
+        let (reachable, failed): (Vec<&ManagerProbeResult>, Vec<&ManagerProbeResult>) =
             managers.iter().partition(|manager| manager.error.is_empty());
-        for FoundManager { addr, node_id, .. } in found {
+        for ManagerProbeResult { addr, node_id, .. } in reachable {
             output::line(format_args!("Manager {node_id} answers at {addr}."))?;
         }
-        if missing.is_empty() {
+        if failed.is_empty() {
             return Ok(());
         }
-        let why = |one: &&FoundManager| format!("no manager at {}: {}", one.addr, one.error);
-        Err(anyhow!(missing.iter().map(why).collect::<Vec<_>>().join("\n")))
+        let describe = |manager: &&ManagerProbeResult| {
+            format!("no manager at {}: {}", manager.addr, manager.error)
+        };
+        Err(anyhow!(failed.iter().map(describe).collect::<Vec<_>>().join("\n")))
     }
 }

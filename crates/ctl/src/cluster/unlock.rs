@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{LocalState, UnlockRequest};
 
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::terminal;
 
 /// Flags of `unlock`: the key comes from the terminal or from stdin.
@@ -20,7 +20,7 @@ impl UnlockFlags {
             LocalState::Locked => {}
             _ => bail!("swarm is not locked"),
         }
-        let key = terminal::secret("Enter unlock key: ")?;
-        local(client.node().unlock(UnlockRequest { key }).await).map(drop)
+        let key = terminal::prompt_password("Enter unlock key: ")?;
+        local_response(client.node().unlock(UnlockRequest { key }).await).map(drop)
     }
 }

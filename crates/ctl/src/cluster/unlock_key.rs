@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::GetUnlockKeyRequest;
 
-use super::edit::change;
-use crate::client::{Client, ask};
+use super::edit::update_cluster;
+use crate::client::{Client, call};
 use crate::output;
 
 /// Flags of `unlock-key`.
@@ -23,17 +23,21 @@ impl UnlockKeyFlags {
     /// Shows the key, rotated first if asked for.
     pub async fn run(self, client: &Client) -> Result<()> {
         if self.rotate {
-            change(client, |request| request.rotate_unlock_key = true).await?;
+            update_cluster(client, |request| request.rotate_unlock_key = true).await?;
             if !self.quiet {
                 output::line("Successfully rotated manager unlock key.\n")?;
             }
         }
-        if self.quiet { Ok(output::line(key(client).await?)?) } else { show(client).await }
+        if self.quiet {
+            Ok(output::line(fetch_key(client).await?)?)
+        } else {
+            print_key(client).await
+        }
     }
 }
 
-async fn key(client: &Client) -> Result<String> {
-    let key = ask!(client, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
+async fn fetch_key(client: &Client) -> Result<String> {
+    let key = call!(client, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
     if key.is_empty() {
         bail!("no unlock key is set");
     }
@@ -41,8 +45,8 @@ async fn key(client: &Client) -> Result<String> {
 }
 
 /// Shows the key and explains its use.
-pub async fn show(client: &Client) -> Result<()> {
-    let key = key(client).await?;
+pub async fn print_key(client: &Client) -> Result<()> {
+    let key = fetch_key(client).await?;
     output::line(
         "To unlock a swarm manager after it restarts, run the 'swarmctl unlock'\n\
          command and provide the following key:\n",

@@ -10,10 +10,10 @@ use swarm_api::{
     docker_socket, duration, userns,
 };
 
-use super::edit::change;
+use super::edit::update_cluster;
 use super::unlock_key;
 use crate::client::Client;
-use crate::failure::refuse;
+use crate::error::reject_unsupported;
 use crate::output;
 
 /// Allowed validity of node certificates. With less, nodes would renew them all the time; with more, they could be valid
@@ -116,25 +116,25 @@ pub struct SpecFlags {
 
 impl SpecFlags {
     /// Refuses values out of range and settings that are not built.
-    pub fn check(&self) -> Result<()> {
-        refuse("--max-snapshots", self.max_snapshots.is_some())?;
-        refuse("--external-ca", !self.external_ca.is_empty())?;
+    pub fn validate(&self) -> Result<()> {
+        reject_unsupported("--max-snapshots", self.max_snapshots.is_some())?;
+        reject_unsupported("--external-ca", !self.external_ca.is_empty())?;
         if self.default_userns == Some(Userns::Default) {
             bail!("--default-userns default: want host, private or auto");
         }
         if self.default_docker_socket == Some(DockerSocket::Default) {
             bail!("--default-docker-socket default: want full, read-only or off");
         }
-        self.cert_expiry.map_or(Ok(()), check_expiry)
+        self.cert_expiry.map_or(Ok(()), validate_expiry)
     }
 
     /// Settings that change only the validity of certificates.
-    pub fn of_expiry(expiry: Duration) -> Self {
+    pub fn from_cert_expiry(expiry: Duration) -> Self {
         Self { cert_expiry: Some(expiry), ..Self::default() }
     }
 
     /// Whether any setting is given.
-    pub fn changes_something(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         self.task_history_limit.is_some()
             || self.dispatcher_heartbeat.is_some()
             || self.cert_expiry.is_some()
@@ -152,7 +152,7 @@ impl SpecFlags {
             || self.allow_privileged.is_some()
     }
 
-    fn edit(&self, spec: &mut ClusterSpec) {
+    fn update_spec(&self, spec: &mut ClusterSpec) {
         if let Some(limit) = self.task_history_limit {
             spec.task_history_limit = limit;
         }
@@ -169,10 +169,10 @@ impl SpecFlags {
             spec.snapshot_interval = entries;
         }
         if let Some(managers) = self.spare_managers {
-            spec.spare_managers = managers;
+            spec.target_manager_count = managers;
         }
         if let Some(after) = self.spare_after {
-            spec.spare_after = Some(swarm_api::time::to_proto(after));
+            spec.manager_replace_after = Some(swarm_api::time::to_proto(after));
         }
         if let Some(strategy) = self.placement_strategy {
             spec.set_placement_strategy(match strategy {
@@ -212,20 +212,20 @@ impl SpecFlags {
 
     /// Changes the cluster's settings. Returns whether this turned autolock on.
     pub async fn apply(&self, client: &Client) -> Result<bool> {
-        let mut locks = false;
+        let mut autolock_enabled = false;
         let edit = |request: &mut UpdateClusterRequest| {
             let spec = request.spec.get_or_insert_default();
-            let before = spec.autolock;
-            self.edit(spec);
-            locks = spec.autolock && !before;
+            let was_enabled = spec.autolock;
+            self.update_spec(spec);
+            autolock_enabled = spec.autolock && !was_enabled;
         };
-        change(client, edit).await?;
-        Ok(locks)
+        update_cluster(client, edit).await?;
+        Ok(autolock_enabled)
     }
 }
 
 /// Refuses a validity out of range.
-pub fn check_expiry(expiry: Duration) -> Result<()> {
+pub fn validate_expiry(expiry: Duration) -> Result<()> {
     if EXPIRY_RANGE.contains(&expiry) {
         return Ok(());
     }
@@ -250,16 +250,16 @@ pub struct UpdateFlags {
 impl UpdateFlags {
     /// Changes the settings.
     pub async fn run(self, client: &Client) -> Result<()> {
-        self.spec.check()?;
-        if !self.spec.changes_something() && !self.rotate_data_keys {
+        self.spec.validate()?;
+        if !self.spec.has_changes() && !self.rotate_data_keys {
             bail!("nothing to update: give at least one flag (see 'swarmctl update --help')");
         }
-        let locks = self.spec.changes_something() && self.spec.apply(client).await?;
+        let autolock_enabled = self.spec.has_changes() && self.spec.apply(client).await?;
         if self.rotate_data_keys {
-            change(client, |request| request.rotate_data_key = true).await?;
+            update_cluster(client, |request| request.rotate_data_key = true).await?;
         }
         output::line("Swarm updated.")?;
-        if locks { unlock_key::show(client).await } else { Ok(()) }
+        if autolock_enabled { unlock_key::print_key(client).await } else { Ok(()) }
     }
 }
 
@@ -268,27 +268,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_given_settings_change() {
+    fn updates_only_specified_settings() {
         let flags = SpecFlags { task_history_limit: Some(2), ..SpecFlags::default() };
         let mut spec = ClusterSpec { snapshot_interval: 7, ..ClusterSpec::default() };
-        flags.edit(&mut spec);
+        flags.update_spec(&mut spec);
         assert_eq!((spec.task_history_limit, spec.snapshot_interval), (2, 7));
     }
 
     #[test]
-    fn one_setting_of_automatic_snapshots_leaves_the_other() {
+    fn auto_snapshot_keep_preserves_default_interval() {
         let flags = SpecFlags { auto_snapshot_keep: Some(3), ..SpecFlags::default() };
         let mut spec = ClusterSpec::default();
-        flags.edit(&mut spec);
+        flags.update_spec(&mut spec);
         let settings = spec.auto_snapshots.unwrap();
         assert_eq!((settings.keep, settings.interval.unwrap().seconds), (3, 6 * 3600));
     }
 
     #[test]
-    fn settings_that_are_not_built_are_refused_by_name() {
+    fn rejects_unsupported_and_out_of_range_settings() {
         let flags = SpecFlags { max_snapshots: Some(9), ..SpecFlags::default() };
-        assert!(flags.check().unwrap_err().to_string().starts_with("--max-snapshots is not"));
+        assert!(flags.validate().unwrap_err().to_string().starts_with("--max-snapshots is not"));
         let short = SpecFlags { cert_expiry: Some(Duration::from_secs(9)), ..SpecFlags::default() };
-        assert!(short.check().unwrap_err().to_string().contains("time is: 1h0m0s, maximum: 876"));
+        assert!(
+            short.validate().unwrap_err().to_string().contains("time is: 1h0m0s, maximum: 876")
+        );
     }
 }

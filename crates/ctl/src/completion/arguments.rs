@@ -10,71 +10,72 @@ use super::names::{self, Kind};
 use crate::target::Target;
 
 /// Commands whose arguments are names that there are not yet. Their flags name what there is.
-const MAKING: [&str; 2] = ["create", "import"];
+const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
 /// Commands that ask no daemon. Their nodes are hosts of a lab.
-const WITHOUT_DAEMON: &str = "lab";
+const LAB_COMMAND: &str = "lab";
 
 /// The command line with completion of names from the daemon of `target`.
-pub fn with_names(command: Command, target: &Target) -> Command {
-    let noun = command.get_name().to_owned();
-    within(command, &noun, target)
+pub fn with_completers(command: Command, target: &Target) -> Command {
+    let parent = command.get_name().to_owned();
+    add_completers(command, &parent, target)
 }
 
-fn within(command: Command, noun: &str, target: &Target) -> Command {
-    if command.get_name() == WITHOUT_DAEMON {
+fn add_completers(command: Command, parent: &str, target: &Target) -> Command {
+    if command.get_name() == LAB_COMMAND {
         return command;
     }
     let name = command.get_name().to_owned();
-    let command = command.mut_args(|arg| complete(arg, noun, &name, target));
-    command.mut_subcommands(|inner| within(inner, &name, target))
+    let command = command.mut_args(|arg| add_completer(arg, parent, &name, target));
+    command.mut_subcommands(|inner| add_completers(inner, &name, target))
 }
 
 /// An argument of the command `name`, which is below `noun`.
-fn complete(arg: Arg, noun: &str, name: &str, target: &Target) -> Arg {
+fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
     let value = arg.get_value_names().and_then(<[_]>::first).map(|value| value.to_string());
     let value = value.unwrap_or_default();
     let target = target.clone();
     if arg.get_id() == "filter" {
-        let keys = keys(&arg);
-        let named = listed(noun, name);
-        let filters = move |typed: &OsStr| filters(typed, &keys, named, &target);
+        let keys = filter_keys(&arg);
+        let listed = listed_kinds(parent, name);
+        let filters = move |prefix: &OsStr| complete_filter(prefix, &keys, listed, &target);
         return arg.add(ArgValueCompleter::new(filters));
     }
     if name == "cp" && arg.is_positional() {
-        return arg.add(ArgValueCompleter::new(move |typed: &OsStr| copied(typed, &target)));
+        return arg
+            .add(ArgValueCompleter::new(move |prefix: &OsStr| complete_cp_path(prefix, &target)));
     }
     if ["DEST", "DIR", "FILE", "FOLDER", "PATH"].iter().any(|path| value.starts_with(path)) {
         return arg.value_hint(ValueHint::AnyPath);
     }
-    let kinds = kinds(&value);
-    let is_new = arg.is_positional() && MAKING.contains(&name) && kinds != [Kind::Image];
+    let kinds = value_kinds(&value);
+    let is_new = arg.is_positional() && CREATE_COMMANDS.contains(&name) && kinds != [Kind::Image];
     if kinds.is_empty() || is_new {
         return arg;
     }
     // A number follows.
-    let end = if value.contains('=') { "=" } else { "" };
-    let names = move |typed: &OsStr| {
-        let found = names::of(kinds, &target).into_iter().map(|name| name + end);
-        beginning(found, typed)
+    let suffix = if value.contains('=') { "=" } else { "" };
+    let names = move |prefix: &OsStr| {
+        let candidates = names::list(kinds, &target).into_iter().map(|name| name + suffix);
+        matching(candidates, prefix)
     };
     arg.add(ArgValueCompleter::new(names))
 }
 
 /// What can be copied, and where to: paths here, and containers, whose paths follow.
-fn copied(typed: &OsStr, target: &Target) -> Vec<CompletionCandidate> {
-    let containers = names::of(&[Kind::Container, Kind::Task], target).into_iter();
-    let mut found = beginning(containers.map(|name| name + ":"), typed);
-    found.extend(PathCompleter::any().complete(typed));
-    found
+fn complete_cp_path(prefix: &OsStr, target: &Target) -> Vec<CompletionCandidate> {
+    let containers = names::list(&[Kind::Container, Kind::Task], target).into_iter();
+    let mut candidates = matching(containers.map(|name| name + ":"), prefix);
+    candidates.extend(PathCompleter::any().complete(prefix));
+    candidates
 }
 
-fn beginning(names: impl Iterator<Item = String>, typed: &OsStr) -> Vec<CompletionCandidate> {
-    let typed = typed.to_string_lossy();
-    names.filter(|name| name.starts_with(&*typed)).map(CompletionCandidate::new).collect()
+fn matching(names: impl Iterator<Item = String>, prefix: &OsStr) -> Vec<CompletionCandidate> {
+    let prefix = prefix.to_string_lossy();
+    names.filter(|name| name.starts_with(&*prefix)).map(CompletionCandidate::new).collect()
 }
 
 /// What a value of this name stands for.
-fn kinds(value: &str) -> &'static [Kind] {
+fn value_kinds(value: &str) -> &'static [Kind] {
     match value {
         "CLIENT" => &[Kind::Client],
         "CONFIG" => &[Kind::Config],
@@ -108,8 +109,8 @@ fn kinds(value: &str) -> &'static [Kind] {
 }
 
 /// What a command lists, whose names its filters know.
-fn listed(noun: &str, name: &str) -> &'static [Kind] {
-    match (noun, name) {
+fn listed_kinds(parent: &str, name: &str) -> &'static [Kind] {
+    match (parent, name) {
         ("node" | "service" | "stack", "ps") => &[Kind::Task],
         ("service", _) | (_, "services") => &[Kind::Service],
         ("node", _) => &[Kind::Node],
@@ -124,7 +125,7 @@ fn listed(noun: &str, name: &str) -> &'static [Kind] {
 }
 
 /// The keys of a filter with their values, which the help lists.
-fn keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
+fn filter_keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
     let keys = arg.get_value_parser().possible_values().into_iter().flatten();
     keys.map(|key| {
         let values = key.get_help().map(ToString::to_string).unwrap_or_default();
@@ -134,29 +135,29 @@ fn keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
     .collect()
 }
 
-fn filters(
-    typed: &OsStr,
+fn complete_filter(
+    prefix: &OsStr,
     keys: &[(String, Vec<String>)],
     listed: &'static [Kind],
     target: &Target,
 ) -> Vec<CompletionCandidate> {
-    let text = typed.to_string_lossy();
+    let text = prefix.to_string_lossy();
     let Some((key, _)) = text.split_once('=') else {
-        return beginning(keys.iter().map(|(key, _)| format!("{key}=")), typed);
+        return matching(keys.iter().map(|(key, _)| format!("{key}=")), prefix);
     };
-    let known = keys.iter().find(|(known, _)| known == key).map(|(_, values)| values.clone());
-    let values = match (known, key) {
+    let entry = keys.iter().find(|(entry, _)| entry == key).map(|(_, values)| values.clone());
+    let values = match (entry, key) {
         (Some(values), _) if !values.is_empty() => values,
-        (Some(_), "before" | "name" | "since") => names::of(listed, target),
-        (Some(_), "ancestor" | "image" | "reference") => names::of(&[Kind::Image], target),
-        (Some(_), "config") => names::of(&[Kind::Config], target),
-        (Some(_), "container") => names::of(&[Kind::Container], target),
-        (Some(_), "network") => names::of(&[Kind::Network], target),
-        (Some(_), "node") => names::of(&[Kind::Node], target),
-        (Some(_), "secret") => names::of(&[Kind::Secret], target),
-        (Some(_), "service") => names::of(&[Kind::Service], target),
-        (Some(_), "volume") => names::of(&[Kind::Volume], target),
+        (Some(_), "before" | "name" | "since") => names::list(listed, target),
+        (Some(_), "ancestor" | "image" | "reference") => names::list(&[Kind::Image], target),
+        (Some(_), "config") => names::list(&[Kind::Config], target),
+        (Some(_), "container") => names::list(&[Kind::Container], target),
+        (Some(_), "network") => names::list(&[Kind::Network], target),
+        (Some(_), "node") => names::list(&[Kind::Node], target),
+        (Some(_), "secret") => names::list(&[Kind::Secret], target),
+        (Some(_), "service") => names::list(&[Kind::Service], target),
+        (Some(_), "volume") => names::list(&[Kind::Volume], target),
         _ => Vec::new(),
     };
-    beginning(values.into_iter().map(|value| format!("{key}={value}")), typed)
+    matching(values.into_iter().map(|value| format!("{key}={value}")), prefix)
 }

@@ -4,11 +4,11 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{Annotations, ConfigSpec, CreateConfigRequest};
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::{input, labels, output};
 
 /// Data must be smaller than this, in bytes.
-pub const MAX_DATA: usize = 1000 * 1024;
+pub const MAX_DATA_SIZE: usize = 1000 * 1024;
 
 /// Flags of `config create`.
 #[derive(Args, Debug)]
@@ -30,12 +30,12 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Makes the config and shows its id.
     pub async fn run(self, client: &Client) -> Result<()> {
-        swarm_api::name::file(&self.name)?;
+        swarm_api::name::validate_file(&self.name)?;
         let Some(file) = &self.file else { bail!("config file is required (\"-\" for stdin)") };
         let data = input::read(file).await?;
-        if data.is_empty() || data.len() >= MAX_DATA {
+        if data.is_empty() || data.len() >= MAX_DATA_SIZE {
             bail!(
-                "config data must be larger than 0 and less than {MAX_DATA} bytes ({} has {})",
+                "config data must be larger than 0 and less than {MAX_DATA_SIZE} bytes ({} has {})",
                 self.name,
                 data.len()
             );
@@ -48,7 +48,7 @@ impl CreateFlags {
                 template_driver: self.template_driver.unwrap_or_default(),
             }),
         };
-        let made = ask!(client, create_config, request)?.config.unwrap_or_default();
-        Ok(output::line(made.id)?)
+        let config = call!(client, create_config, request)?.config.unwrap_or_default();
+        Ok(output::line(config.id)?)
     }
 }

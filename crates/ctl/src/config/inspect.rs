@@ -5,15 +5,15 @@ use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{Config, GetConfigRequest};
 
-use crate::client::{Client, ask};
-use crate::inspect::PageFlags;
-use swarm_docker_json::time::rfc3339;
+use crate::client::{Client, call};
+use crate::inspect::PrettyFlags;
+use swarm_docker_types::time::rfc3339;
 
 /// Flags of `config inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PageFlags,
+    page: PrettyFlags,
     /// Configs
     #[arg(value_name = "CONFIG", required = true)]
     configs: Vec<String>,
@@ -22,14 +22,14 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Shows the configs.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut configs, mut errors) = (Vec::new(), Vec::new());
         for config in self.configs {
-            match ask!(client, get_config, GetConfigRequest { config: config.clone() }) {
-                Ok(answer) => found.extend(answer.config),
+            match call!(client, get_config, GetConfigRequest { config: config.clone() }) {
+                Ok(response) => configs.extend(response.config),
                 Err(error) => errors.push(error),
             }
         }
-        self.page.print(&found, errors, swarm_docker_json::config::config, pretty)
+        self.page.print(&configs, errors, swarm_docker_types::config::config, pretty)
     }
 }
 

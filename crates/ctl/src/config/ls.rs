@@ -9,16 +9,16 @@ use swarm_api::object::Stored;
 use swarm_api::{Config, ListConfigsRequest};
 
 use crate::age::ago;
-use crate::client::{Client, ask};
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::client::{Client, call};
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] =
     &[("ID", "ID"), ("NAME", "Name"), ("CREATED", "CreatedAt"), ("UPDATED", "UpdatedAt")];
 
-const FILTERS: Keys = Keys(&[("id", &[]), ("label", &[]), ("name", &[])]);
+const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
 
 /// Flags of `config ls`.
 #[derive(Args, Debug)]
@@ -35,9 +35,9 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
         let request = ListConfigsRequest { filters: filters.request() };
-        let mut configs = ask!(client, list_configs, request)?.configs;
+        let mut configs = call!(client, list_configs, request)?.configs;
         configs.retain(|config| filters.labels_match("label", config.labels()));
-        configs.sort_by(|a, b| natural(a.name(), b.name()));
+        configs.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let now = SystemTime::now();
         let rows = configs.iter().map(|config| row(config, now)).collect();
         Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
@@ -51,7 +51,7 @@ fn row(config: &Config, now: SystemTime) -> Value {
         "Name": config.name(),
         "CreatedAt": ago(meta.created_at.as_ref(), now),
         "UpdatedAt": ago(meta.updated_at.as_ref(), now),
-        "Labels": labels::joined(config.labels()),
+        "Labels": labels::join(config.labels()),
         "_Labels": config.labels(),
     })
 }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveConfigRequest;
 
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::output;
 
 /// Arguments of `config rm`.
@@ -21,11 +21,11 @@ impl RmFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for config in self.configs {
-            match ask!(client, remove_config, RemoveConfigRequest { config: config.clone() }) {
+            match call!(client, remove_config, RemoveConfigRequest { config: config.clone() }) {
                 Ok(_) => output::line(config)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

@@ -7,12 +7,12 @@ use clap::Args;
 use serde_json::Value;
 use swarm_api::detach_keys::DetachKeys;
 
-use super::place::{Found, NodeFlag};
+use super::resolve::{NodeFlag, ResolvedContainer};
 use super::signals::Signals;
-use super::streams::{End, Streams, Terminal};
-use super::wait::Waiting;
+use super::streams::{RemoteTty, StreamEnd, StreamOptions};
+use super::wait::ExitWaiter;
 use crate::client::Client;
-use crate::failure::Quiet;
+use crate::error::SilentExit;
 
 /// Flags of `attach`.
 #[derive(Args, Debug)]
@@ -37,74 +37,75 @@ pub struct AttachFlags {
 impl AttachFlags {
     /// Ends with the container, and with its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let found = self.node.find(client, &self.container).await?;
-        if !found.is_running() {
-            bail!("container {} is not running: start it first", found.name());
+        let container = self.node.find(client, &self.container).await?;
+        if !container.is_running() {
+            bail!("container {} is not running: start it first", container.name());
         }
-        let session = Session {
-            keys: self.detach_keys,
-            has_input: !self.no_stdin && found.shown["Config"]["OpenStdin"] == true,
-            signals: self.sig_proxy.then(Signals::catch).transpose()?,
-            waiting: Waiting::begin(&found.engine, &found.id, "not-running").await?,
+        let session = AttachSession {
+            detach_keys: self.detach_keys,
+            attach_stdin: !self.no_stdin && container.inspect["Config"]["OpenStdin"] == true,
+            signals: self.sig_proxy.then(Signals::install).transpose()?,
+            exit_waiter: ExitWaiter::start(&container.engine, &container.id, "not-running").await?,
         };
-        session.attach(&found, async { Ok(()) }).await
+        session.attach(&container, async { Ok(()) }).await
     }
 }
 
 /// A user who stays with a container.
-pub struct Session {
+pub struct AttachSession {
     /// As the user has written them.
-    pub keys: String,
-    pub has_input: bool,
+    pub detach_keys: String,
+    pub attach_stdin: bool,
     /// Those that are for the container.
     pub signals: Option<Signals>,
     /// For the exit code.
-    pub waiting: Waiting,
+    pub exit_waiter: ExitWaiter,
 }
 
-impl Session {
+impl AttachSession {
     /// Listens to the container, has `start` start it, and stays until its end. That ends this command too, with its exit code.
     pub async fn attach(
         self,
-        found: &Found,
+        container: &ResolvedContainer,
         start: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let signals = self.signals.filter(|_| !found.has_terminal());
-        let streams = Streams {
-            has_input: self.has_input,
-            has_terminal: found.has_terminal(),
-            keys: DetachKeys::parse(&self.keys)?,
-            passes_signals: signals.is_some(),
+        let signals = self.signals.filter(|_| !container.has_terminal());
+        let streams = StreamOptions {
+            attach_stdin: self.attach_stdin,
+            tty: container.has_terminal(),
+            keys: DetachKeys::parse(&self.detach_keys)?,
+            proxy_signals: signals.is_some(),
         };
-        streams.check()?;
-        let input = if self.has_input { "1" } else { "0" };
-        let wanted = [
+        streams.validate()?;
+        let input = if self.attach_stdin { "1" } else { "0" };
+        let query = [
             ("stream", "1"),
             ("stdin", input),
             ("stdout", "1"),
             ("stderr", "1"),
-            ("detachKeys", self.keys.as_str()),
+            ("detachKeys", self.detach_keys.as_str()),
         ];
-        let connection = found.engine.open(found.path("attach", &wanted), &Value::Null).await?;
+        let connection =
+            container.engine.upgrade(container.path("attach", &query), &Value::Null).await?;
         start.await?;
-        let passing = signals.map(|signals| signals.pass_on(&found.engine, &found.id));
-        let terminal = Terminal::of_container(&found.engine, &found.id);
-        let given_up = async {
-            match &passing {
-                Some(passing) => passing.given_up().await,
+        let proxy = signals.map(|signals| signals.forward_to(&container.engine, &container.id));
+        let terminal = RemoteTty::for_container(&container.engine, &container.id);
+        let aborted = async {
+            match &proxy {
+                Some(proxy) => proxy.aborted().await,
                 None => pending().await,
             }
         };
-        let end = tokio::select! {
-            end = streams.run(connection, terminal) => end?,
-            error = given_up => return Err(error),
+        let outcome = tokio::select! {
+            outcome = streams.run(connection, terminal) => outcome?,
+            error = aborted => return Err(error),
         };
-        if end == End::Left {
+        if outcome == StreamEnd::Detached {
             return Ok(());
         }
-        match self.waiting.exit_code().await? {
+        match self.exit_waiter.exit_code().await? {
             0 => Ok(()),
-            code => Err(Quiet(u8::try_from(code).unwrap_or(u8::MAX)).into()),
+            code => Err(SilentExit(u8::try_from(code).unwrap_or(u8::MAX)).into()),
         }
     }
 }

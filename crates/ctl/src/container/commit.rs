@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
 use crate::output;
@@ -37,16 +37,16 @@ pub struct CommitFlags {
 impl CommitFlags {
     /// Makes the image on the container's node, and prints its id.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let found = self.node.find(client, &self.container).await?;
-        let mut wanted = vec![
-            ("container", found.id.as_str()),
+        let container = self.node.find(client, &self.container).await?;
+        let mut query = vec![
+            ("container", container.id.as_str()),
             ("repo", &self.image),
             ("author", &self.author),
             ("comment", &self.message),
             ("pause", if self.no_pause { "0" } else { "1" }),
         ];
-        wanted.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let made = found.engine.post(path(&["commit"], &wanted), &json!({})).await?;
-        Ok(output::line(made["Id"].as_str().unwrap_or_default())?)
+        query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
+        let response = container.engine.post(path(&["commit"], &query), &json!({})).await?;
+        Ok(output::line(response["Id"].as_str().unwrap_or_default())?)
     }
 }

@@ -22,23 +22,23 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::archive::{Received, Sending};
-use self::target::{Place, Target, name_of};
-use super::place::{Found, NodeFlag};
+use self::archive::{ChannelReader, ChannelWriter};
+use self::target::{Location, Target, base_name};
+use super::resolve::{NodeFlag, ResolvedContainer};
 use crate::client::Client;
-use crate::engine::{Body, is_refused, pieces};
+use crate::engine::{Body, has_status, stream_body};
 use crate::output;
 
 /// Standard input or output in the place of a path.
-const STREAM: &str = "-";
+const STDIO_PATH: &str = "-";
 /// Pieces of an archive that wait for a slow disk or node.
-const QUEUE: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 /// What the engine tells of a path, as JSON in base 64.
-const STAT: &str = "x-docker-container-path-stat";
+const STAT_HEADER: &str = "x-docker-container-path-stat";
 /// The bit of Go's file modes for folders.
-const FOLDER: u32 = 1 << 31;
+const MODE_DIR: u32 = 1 << 31;
 /// Links that are followed one after the other, as with Linux.
-const LINKS: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 
 /// Flags of `cp`.
 #[derive(Args, Debug)]
@@ -64,176 +64,177 @@ pub struct CpFlags {
 impl CpFlags {
     /// Copies, and says nothing if that succeeds.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let container = async |name: &str| {
-            let found = self.node.find(client, name).await?;
-            Ok::<_, anyhow::Error>(Container { found, keep_owners: self.archive })
+        let open = async |name: &str| {
+            let container = self.node.find(client, name).await?;
+            Ok::<_, anyhow::Error>(ContainerFs { container, keep_owners: self.archive })
         };
-        match (Place::of(&self.source), Place::of(&self.dest)) {
-            (Place::Here(path), Place::In(name, folder)) => {
-                let path = if self.follow_link { followed(path)? } else { path.into() };
-                container(name).await?.put(&path, name_of(&self.source), folder).await
+        match (Location::parse(&self.source), Location::parse(&self.dest)) {
+            (Location::Local(path), Location::Container(name, dir)) => {
+                let path = if self.follow_link { resolve_symlink(path)? } else { path.into() };
+                open(name).await?.put(&path, base_name(&self.source), dir).await
             }
-            (Place::In(name, path), Place::Here(folder)) => {
-                let container = container(name).await?;
-                let source = container.source(path, self.follow_link).await?;
-                container.get(&source, path, folder).await
+            (Location::Container(name, path), Location::Local(dir)) => {
+                let container = open(name).await?;
+                let source = container.resolve_source(path, self.follow_link).await?;
+                container.get(&source, path, dir).await
             }
-            (Place::Here(_), Place::Here(_)) => {
+            (Location::Local(_), Location::Local(_)) => {
                 bail!("name a container on one side, such as web.1:/etc/hosts")
             }
-            (Place::In(from, requested), Place::In(to, folder)) => {
-                let (from, to) = (container(from).await?, container(to).await?);
-                let path = from.source(requested, self.follow_link).await?;
-                let target = Target::of(requested, folder, to.is_folder(folder).await?)?;
-                if from.found.id == to.found.id && target.is_within(&path) {
+            (Location::Container(from, requested), Location::Container(to, dir)) => {
+                let (from, to) = (open(from).await?, open(to).await?);
+                let path = from.resolve_source(requested, self.follow_link).await?;
+                let target = Target::resolve(requested, dir, to.is_dir(dir).await?)?;
+                if from.container.id == to.container.id && target.is_within(&path) {
                     bail!("cannot copy {} into itself", self.source);
                 }
-                let Target { folder, name } = target;
+                let Target { dir, name } = target;
                 let archive = from.read(&path, &name).await?.into_body().into_data_stream();
-                to.write(&folder, pieces(archive.map_err(io::Error::other))).await
+                to.write(&dir, stream_body(archive.map_err(io::Error::other))).await
             }
         }
     }
 }
 
 /// Where a link leads to.
-fn followed(path: &str) -> Result<Cow<'_, str>> {
+fn resolve_symlink(path: &str) -> Result<Cow<'_, str>> {
     if !Path::new(path).is_symlink() {
         return Ok(path.into());
     }
-    let end = fs::canonicalize(path).with_context(|| path.to_owned())?;
-    Ok(end.to_string_lossy().into_owned().into())
+    let resolved = fs::canonicalize(path).with_context(|| path.to_owned())?;
+    Ok(resolved.to_string_lossy().into_owned().into())
 }
 
 /// What the engine tells of a path.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Info {
+struct PathStat {
     mode: u32,
     #[serde(default)]
     link_target: String,
 }
 
-struct Container {
-    found: Found,
+struct ContainerFs {
+    container: ResolvedContainer,
     keep_owners: bool,
 }
 
-impl Container {
+impl ContainerFs {
     /// Copies a path of this host into the container, under its own name if the destination has none.
-    async fn put(&self, path: &str, own_name: String, dest: &str) -> Result<()> {
-        if path == STREAM {
-            let (sending, body) = upload();
-            let reading = tokio::task::spawn_blocking(move || {
-                io::copy(&mut io::stdin().lock(), &mut { sending })
+    async fn put(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
+        if path == STDIO_PATH {
+            let (writer, body) = upload();
+            let read_task = tokio::task::spawn_blocking(move || {
+                io::copy(&mut io::stdin().lock(), &mut { writer })
             });
             self.write(dest, body).await?;
-            return reading.await?.map(drop).context("cannot read the archive");
+            return read_task.await?.map(drop).context("cannot read the archive");
         }
         fs::symlink_metadata(path).with_context(|| path.to_owned())?;
-        let of = if path.ends_with("/.") || path == "." { path } else { &own_name };
-        let Target { folder, name } = Target::of(of, dest, self.is_folder(dest).await?)?;
-        let (sending, body) = upload();
+        let name_source = if path.ends_with("/.") || path == "." { path } else { &source_name };
+        let Target { dir, name } = Target::resolve(name_source, dest, self.is_dir(dest).await?)?;
+        let (writer, body) = upload();
         let source = path.to_owned();
-        let packing =
-            tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, sending));
+        let pack_task =
+            tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
         // If the node gives up, it says why, and packing fails only because of that.
-        self.write(&folder, body).await?;
-        packing.await?.with_context(|| path.to_owned())
+        self.write(&dir, body).await?;
+        pack_task.await?.with_context(|| path.to_owned())
     }
 
     /// Copies a path of the container to this host. The copy is named after `requested`, the user's argument: with `-L`, the
     /// container chooses `path`, and could otherwise overwrite any file below the destination.
     async fn get(&self, path: &str, requested: &str, dest: &str) -> Result<()> {
-        if dest == STREAM {
+        if dest == STDIO_PATH {
             let mut archive =
-                self.read(path, &name_of(requested)).await?.into_body().into_data_stream();
-            while let Some(piece) = archive.next().await {
-                output::raw(&piece.context("the connection to the container was lost")?)?;
+                self.read(path, &base_name(requested)).await?.into_body().into_data_stream();
+            while let Some(chunk) = archive.next().await {
+                output::raw(&chunk.context("the connection to the container was lost")?)?;
             }
             return Ok(());
         }
-        let is_folder = fs::metadata(dest).ok().map(|found| found.is_dir());
-        let target = Target::of(requested, dest, is_folder)?;
-        if !Path::new(&target.folder).is_dir() {
-            bail!("there is no folder {}", target.folder);
+        let is_dir = fs::metadata(dest).ok().map(|metadata| metadata.is_dir());
+        let target = Target::resolve(requested, dest, is_dir)?;
+        if !Path::new(&target.dir).is_dir() {
+            bail!("there is no folder {}", target.dir);
         }
         let mut archive = self.read(path, &target.name).await?.into_body().into_data_stream();
-        let (sender, received) = mpsc::channel(QUEUE);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let keep_owners = self.keep_owners;
-        let unpacking = tokio::task::spawn_blocking(move || {
-            archive::unpack(Received::new(received), &target, keep_owners)
+        let unpack_task = tokio::task::spawn_blocking(move || {
+            archive::unpack(ChannelReader::new(receiver), &target, keep_owners)
         });
-        while let Some(piece) = archive.next().await {
-            let piece = piece.context("the connection to the container was lost");
-            if sender.send(piece?).await.is_err() {
+        while let Some(chunk) = archive.next().await {
+            let chunk = chunk.context("the connection to the container was lost");
+            if sender.send(chunk?).await.is_err() {
                 // Unpacking has failed, and says why below.
                 break;
             }
         }
         drop(sender);
-        unpacking.await?
+        unpack_task.await?
     }
 
     /// What of the container is to be copied: the path, or where it leads to.
-    async fn source(&self, path: &str, follow: bool) -> Result<String> {
+    async fn resolve_source(&self, path: &str, follow: bool) -> Result<String> {
         let mut path = path.to_owned();
-        for _ in 0..LINKS {
-            let info = if follow { self.info(&path).await? } else { None };
-            let Some(link) = info.map(|info| info.link_target).filter(|link| !link.is_empty())
+        for _ in 0..MAX_SYMLINKS {
+            let stat = if follow { self.stat(&path).await? } else { None };
+            let Some(link) = stat.map(|stat| stat.link_target).filter(|link| !link.is_empty())
             else {
                 return Ok(path);
             };
-            let folder = Path::new(&path).parent().unwrap_or(Path::new("/"));
-            path = folder.join(link).to_string_lossy().into_owned();
+            let dir = Path::new(&path).parent().unwrap_or(Path::new("/"));
+            path = dir.join(link).to_string_lossy().into_owned();
         }
-        bail!("{}:{path} is a link that leads to itself", self.found.name())
+        bail!("{}:{path} is a link that leads to itself", self.container.name())
     }
 
     /// Whether the path is a folder of the container; `None` if it does not exist.
-    async fn is_folder(&self, path: &str) -> Result<Option<bool>> {
-        Ok(self.info(path).await?.map(|info| info.mode & FOLDER != 0))
+    async fn is_dir(&self, path: &str) -> Result<Option<bool>> {
+        Ok(self.stat(path).await?.map(|stat| stat.mode & MODE_DIR != 0))
     }
 
-    async fn info(&self, path: &str) -> Result<Option<Info>> {
-        let asked = self.found.path("archive", &[("path", path)]);
-        let answer = match self.found.engine.ask(Method::HEAD, asked).await {
-            Ok(answer) => answer,
-            Err(error) if is_refused(&error, StatusCode::NOT_FOUND) => return Ok(None),
+    async fn stat(&self, path: &str) -> Result<Option<PathStat>> {
+        let url = self.container.path("archive", &[("path", path)]);
+        let response = match self.container.engine.request(Method::HEAD, url).await {
+            Ok(response) => response,
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(None),
             // Such an answer has no body, so that it gives no reason.
-            Err(error) if is_refused(&error, StatusCode::BAD_REQUEST) => {
-                bail!("{}:{path} is no folder", self.found.name())
+            Err(error) if has_status(&error, StatusCode::BAD_REQUEST) => {
+                bail!("{}:{path} is no folder", self.container.name())
             }
             Err(error) => return Err(error),
         };
-        let told = answer.headers().get(STAT).context("the engine tells nothing of the path")?;
-        let info = STANDARD.decode(told).context("the engine's answer")?;
-        Ok(Some(serde_json::from_slice(&info).context("the engine's answer")?))
+        let header =
+            response.headers().get(STAT_HEADER).context("the engine tells nothing of the path")?;
+        let stat = STANDARD.decode(header).context("the engine's answer")?;
+        Ok(Some(serde_json::from_slice(&stat).context("the engine's answer")?))
     }
 
     /// An archive of the path, whose entries begin with `name`; if that is empty, of what is in the folder.
     async fn read(&self, path: &str, name: &str) -> Result<Response<Incoming>> {
-        let asked = self.found.path("archive", &[("path", path), ("name", name)]);
-        match self.found.engine.ask(Method::GET, asked).await {
-            Err(error) if is_refused(&error, StatusCode::NOT_FOUND) => {
-                bail!("{}:{path}: no such file or folder", self.found.name())
+        let url = self.container.path("archive", &[("path", path), ("name", name)]);
+        match self.container.engine.request(Method::GET, url).await {
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+                bail!("{}:{path}: no such file or folder", self.container.name())
             }
-            answer => answer,
+            response => response,
         }
     }
 
     /// Unpacks an archive in a folder of the container.
-    async fn write(&self, folder: &str, archive: Body) -> Result<()> {
+    async fn write(&self, dir: &str, archive: Body) -> Result<()> {
         let keep = if self.keep_owners { "1" } else { "0" };
-        let path = self.found.path("archive", &[("path", folder), ("copyUIDGID", keep)]);
+        let path = self.container.path("archive", &[("path", dir), ("copyUIDGID", keep)]);
         let request = Request::put(path).header(HOST, "node");
         let request = request.header(CONTENT_TYPE, "application/x-tar").body(archive)?;
-        self.found.engine.send(request).await.map(drop)
+        self.container.engine.send(request).await.map(drop)
     }
 }
 
 /// A body, and the writer that fills it.
-fn upload() -> (Sending, Body) {
-    let (sender, receiver) = mpsc::channel(QUEUE);
-    (Sending(sender), pieces(ReceiverStream::new(receiver).map(Ok)))
+fn upload() -> (ChannelWriter, Body) {
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+    (ChannelWriter(sender), stream_body(ReceiverStream::new(receiver).map(Ok)))
 }

@@ -10,19 +10,19 @@ use swarm_api::detach_keys::DetachKeys;
 use super::flags::limits::LimitFlags;
 use super::flags::network::NetworkFlags;
 use super::flags::process::ProcessFlags;
-use super::flags::rights::RightsFlags;
+use super::flags::security::SecurityFlags;
 use super::flags::storage::StorageFlags;
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use super::signals::interruptible;
-use super::streams::Streams;
+use super::streams::StreamOptions;
 use crate::client::Client;
-use crate::engine::steps::Show;
-use crate::engine::{Engine, is_refused, path};
+use crate::engine::json_progress::ProgressOutput;
+use crate::engine::{Engine, has_status, path};
 use crate::{image, output};
 
 /// When an image is pulled.
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]
-enum Pull {
+enum PullPolicy {
     Always,
     #[default]
     Missing,
@@ -39,7 +39,7 @@ pub struct CreateFlags {
     name: String,
     /// When to pull the image
     #[arg(long, value_enum, default_value = "missing")]
-    pull: Pull,
+    pull: PullPolicy,
     /// Pull without showing how it goes
     #[arg(short, long)]
     quiet: bool,
@@ -61,7 +61,7 @@ pub struct CreateFlags {
     #[command(flatten)]
     limits: LimitFlags,
     #[command(flatten)]
-    rights: RightsFlags,
+    security: SecurityFlags,
     /// Show this help
     #[arg(long, action = ArgAction::Help)]
     help: Option<bool>,
@@ -78,12 +78,12 @@ pub struct CreateFlags {
 /// Flags of `create` alone.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
-pub struct OnlyCreateFlags {
+pub struct CreateCommandFlags {
     #[command(flatten)]
     create: CreateFlags,
 }
 
-impl OnlyCreateFlags {
+impl CreateCommandFlags {
     /// Makes the container and prints its id.
     pub async fn run(self, client: &Client) -> Result<()> {
         Ok(output::line(self.create.create(client, true).await?)?)
@@ -91,7 +91,7 @@ impl OnlyCreateFlags {
 }
 
 impl CreateFlags {
-    pub fn is_removed_at_end(&self) -> bool {
+    pub fn auto_remove(&self) -> bool {
         self.rm
     }
 
@@ -100,12 +100,12 @@ impl CreateFlags {
     }
 
     /// How the user is to be connected with the container.
-    pub fn streams(&self, detach_keys: &str) -> Result<Streams> {
-        Ok(Streams {
-            has_input: self.process.interactive,
-            has_terminal: self.process.tty,
+    pub fn streams(&self, detach_keys: &str) -> Result<StreamOptions> {
+        Ok(StreamOptions {
+            attach_stdin: self.process.interactive,
+            tty: self.process.tty,
             keys: DetachKeys::parse(detach_keys)?,
-            passes_signals: false,
+            proxy_signals: false,
         })
     }
 
@@ -116,46 +116,47 @@ impl CreateFlags {
         if name.starts_with('-') {
             bail!("unknown flag: {name} (see 'swarmctl run --help')");
         }
-        let wanted = self.wanted(is_attached)?;
-        let named = [("name", self.name.as_str()), ("platform", self.platform.as_str())];
-        let named: Vec<_> = named.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let create = path(&["containers", "create"], &named);
-        if self.pull == Pull::Always {
+        let config = self.to_config(is_attached)?;
+        let query = [("name", self.name.as_str()), ("platform", self.platform.as_str())];
+        let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        let create = path(&["containers", "create"], &query);
+        if self.pull == PullPolicy::Always {
             self.pull(&engine, name).await?;
         }
-        let made = match engine.post(create.clone(), &wanted).await {
+        let response = match engine.post(create.clone(), &config).await {
             Err(error)
-                if self.pull == Pull::Missing && is_refused(&error, StatusCode::NOT_FOUND) =>
+                if self.pull == PullPolicy::Missing
+                    && has_status(&error, StatusCode::NOT_FOUND) =>
             {
                 // As for a service: an image that was built on a node is nowhere else.
-                let is_here = self.platform.is_empty()
-                    && match image::holder(client, name).await {
-                        Some(other) => image::copy(&other, &engine, name, true).await?,
+                let is_copied = self.platform.is_empty()
+                    && match image::find_source(client, name).await {
+                        Some(source) => image::copy(&source, &engine, name, true).await?,
                         None => false,
                     };
-                if !is_here {
-                    output::note(format_args!("{error}: pulling it"));
+                if !is_copied {
+                    output::diagnostic(format_args!("{error}: pulling it"));
                     self.pull(&engine, name).await?;
                 }
-                engine.post(create, &wanted).await?
+                engine.post(create, &config).await?
             }
-            made => made?,
+            response => response?,
         };
-        for warning in made["Warnings"].as_array().into_iter().flatten() {
-            output::note(format_args!("WARNING: {}", warning.as_str().unwrap_or_default()));
+        for warning in response["Warnings"].as_array().into_iter().flatten() {
+            output::diagnostic(format_args!("WARNING: {}", warning.as_str().unwrap_or_default()));
         }
-        let id = made["Id"].as_str().context("the engine told no id")?;
+        let id = response["Id"].as_str().context("the engine told no id")?;
         Ok(id.to_owned())
     }
 
     async fn pull(&self, engine: &Engine, image: &str) -> Result<()> {
         // The output belongs to the container.
-        let show = if self.quiet { Show::Nowhere } else { Show::Messages };
-        interruptible(image::pull(engine, image, &self.platform, show)).await
+        let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stderr };
+        interruptible(image::pull(engine, image, &self.platform, progress)).await
     }
 
     /// The request for the container.
-    fn wanted(&self, is_attached: bool) -> Result<Value> {
+    fn to_config(&self, is_attached: bool) -> Result<Value> {
         let (image, command) = self.command.split_first().context("there is no image")?;
         let (mut config, mut host) = (json!({}), json!({}));
         config["Image"] = json!(image);
@@ -168,18 +169,18 @@ impl CreateFlags {
         self.network.apply(&mut config, &mut host)?;
         self.storage.apply(&mut host)?;
         self.limits.apply(&mut host)?;
-        self.rights.apply(&mut host)?;
+        self.security.apply(&mut host)?;
         config["HostConfig"] = host;
         Ok(config)
     }
 }
 
 pub fn restart_policy(text: &str) -> Result<Value> {
-    let (name, most) = text.split_once(':').unwrap_or((text, "0"));
-    let most: u32 = most.parse().ok().with_context(|| {
+    let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
+    let max_retries: u32 = max_retries.parse().ok().with_context(|| {
         format!("invalid restart policy \"{text}\": want a number of times after the colon")
     })?;
-    Ok(json!({ "Name": name, "MaximumRetryCount": most }))
+    Ok(json!({ "Name": name, "MaximumRetryCount": max_retries }))
 }
 
 #[cfg(test)]
@@ -189,19 +190,19 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
-        flags: OnlyCreateFlags,
+        flags: CreateCommandFlags,
     }
 
-    fn wanted(line: &str) -> Value {
-        let words = std::iter::once("create").chain(line.split(' '));
-        Line::try_parse_from(words).unwrap().flags.create.wanted(true).unwrap()
+    fn parse_config(line: &str) -> Value {
+        let args = std::iter::once("create").chain(line.split(' '));
+        TestCli::try_parse_from(args).unwrap().flags.create.to_config(true).unwrap()
     }
 
     #[test]
-    fn flags_become_docker_s_request() {
-        let request = wanted(
+    fn converts_flags_to_create_request() {
+        let request = parse_config(
             "-it --rm -e A=1 -p 127.0.0.1:8080:80 -v data:/data --network lab --network-alias db \
              -m 64m --cpus 1.5 --cap-add NET_ADMIN -h box alpine sh -c ls",
         );
@@ -221,15 +222,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_for_is_left_to_the_engine() {
-        let request = wanted("alpine");
+    fn omits_unspecified_fields() {
+        let request = parse_config("alpine");
         assert_eq!(request.get("Cmd"), None);
         let host = request["HostConfig"].as_object().unwrap();
         assert_eq!(host.keys().collect::<Vec<_>>(), ["AutoRemove", "RestartPolicy"]);
     }
 
     #[test]
-    fn a_restart_policy_may_have_a_limit() {
+    fn parses_restart_policy_retry_count() {
         assert_eq!(restart_policy("on-failure:3").unwrap()["MaximumRetryCount"], 3);
         assert!(restart_policy("on-failure:x").is_err());
     }

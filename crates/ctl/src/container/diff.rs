@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::text::on_one_line;
+use swarm_api::sanitize::escape_single_line;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
@@ -24,12 +24,12 @@ pub struct DiffFlags {
 impl DiffFlags {
     /// Lists the files.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let found = self.node.find(client, &self.container).await?;
-        let changes = found.engine.get(found.path("changes", &[])).await?;
+        let container = self.node.find(client, &self.container).await?;
+        let changes = container.engine.get(container.path("changes", &[])).await?;
         for change in changes.as_array().into_iter().flatten() {
             let kind = change["Kind"].as_u64().and_then(|kind| usize::try_from(kind).ok());
             let kind = kind.and_then(|kind| KINDS.get(kind)).unwrap_or(&"?");
-            let path = on_one_line(change["Path"].as_str().unwrap_or_default());
+            let path = escape_single_line(change["Path"].as_str().unwrap_or_default());
             output::line(format_args!("{kind} {path}"))?;
         }
         Ok(())

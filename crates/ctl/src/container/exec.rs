@@ -5,13 +5,13 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::detach_keys::DetachKeys;
 
-use super::place::{Found, NodeFlag};
-use super::streams::{End, Streams, Terminal, size};
+use super::resolve::{NodeFlag, ResolvedContainer};
+use super::streams::{RemoteTty, StreamEnd, StreamOptions, size};
 use crate::client::Client;
-use crate::engine::{Refusal, path};
-use crate::failure::Quiet;
+use crate::engine::{ApiError, path};
+use crate::error::SilentExit;
 use crate::output;
-use crate::service::{environment, environment_file};
+use crate::service::{parse_env, read_env_file};
 
 /// Flags of `exec`.
 #[derive(Args, Debug)]
@@ -56,38 +56,39 @@ pub struct ExecFlags {
 impl ExecFlags {
     /// Runs the command and ends with its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let streams = Streams {
-            has_input: self.interactive,
-            has_terminal: self.tty,
+        let streams = StreamOptions {
+            attach_stdin: self.interactive,
+            tty: self.tty,
             keys: DetachKeys::parse(&self.detach_keys)?,
-            passes_signals: false,
+            proxy_signals: false,
         };
-        streams.check()?;
-        let found = self.node.find(client, &self.container).await?;
-        if !found.is_running() {
-            bail!("container {} is not running", found.name());
+        streams.validate()?;
+        let container = self.node.find(client, &self.container).await?;
+        if !container.is_running() {
+            bail!("container {} is not running", container.name());
         }
-        let made = found.engine.post(found.path("exec", &[]), &self.wanted()?).await?;
-        let id = made["Id"].as_str().unwrap_or_default();
+        let response =
+            container.engine.post(container.path("exec", &[]), &self.to_config()?).await?;
+        let id = response["Id"].as_str().unwrap_or_default();
         let start = path(&["exec", id, "start"], &[]);
         let options = json!({ "Detach": self.detach, "Tty": self.tty, "StartFirst": true });
         if self.detach {
-            return found.engine.post(start, &options).await.map(drop);
+            return container.engine.post(start, &options).await.map(drop);
         }
-        let connection = found.engine.open(start, &options).await.map_err(not_run)?;
-        let terminal = Terminal::of_command(&found.engine, id);
+        let connection = container.engine.upgrade(start, &options).await.map_err(start_failure)?;
+        let terminal = RemoteTty::for_exec(&container.engine, id);
         match streams.run(connection, terminal).await? {
-            End::Left => Ok(()),
-            End::Ended => end(&found, id).await,
+            StreamEnd::Detached => Ok(()),
+            StreamEnd::Closed => exit_status(&container, id).await,
         }
     }
 
-    fn wanted(&self) -> Result<Value> {
+    fn to_config(&self) -> Result<Value> {
         let mut env = Vec::new();
         for file in &self.env_file {
-            env.extend(environment_file(file)?);
+            env.extend(read_env_file(file)?);
         }
-        env.extend(environment(&self.env, |name| std::env::var(name).ok())?);
+        env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
         Ok(json!({
             "Cmd": self.command,
             "Env": env,
@@ -105,21 +106,23 @@ impl ExecFlags {
 }
 
 /// A command that cannot be run ends this one as a shell would end.
-fn not_run(error: anyhow::Error) -> anyhow::Error {
-    let refusal = error.downcast_ref::<Refusal>();
-    let Some((refusal, code)) = refusal.and_then(|it| it.exit_code.map(|code| (it, code))) else {
+fn start_failure(error: anyhow::Error) -> anyhow::Error {
+    let api_error = error.downcast_ref::<ApiError>();
+    let Some((api_error, code)) =
+        api_error.and_then(|error| error.exit_code.map(|code| (error, code)))
+    else {
         return error;
     };
-    output::note(format_args!("error: {refusal}"));
-    Quiet(code).into()
+    output::diagnostic(format_args!("error: {api_error}"));
+    SilentExit(code).into()
 }
 
 /// Ends as the command has.
-async fn end(found: &Found, id: &str) -> Result<()> {
-    let shown = found.engine.get(path(&["exec", id, "json"], &[])).await?;
-    match shown["ExitCode"].as_i64() {
+async fn exit_status(container: &ResolvedContainer, id: &str) -> Result<()> {
+    let inspect = container.engine.get(path(&["exec", id, "json"], &[])).await?;
+    match inspect["ExitCode"].as_i64() {
         Some(0) => Ok(()),
-        Some(code) => Err(Quiet(u8::try_from(code).unwrap_or(u8::MAX)).into()),
+        Some(code) => Err(SilentExit(u8::try_from(code).unwrap_or(u8::MAX)).into()),
         None => bail!("the connection to the command was lost: it has not ended"),
     }
 }
@@ -129,18 +132,18 @@ mod tests {
     use crate::Cli;
 
     #[test]
-    fn flags_after_the_container_are_those_of_the_command() {
-        let read = |line: &str| Cli::read(line.split(' ')).map(|cli| format!("{cli:?}"));
-        let flags = read("swarmctl exec -it -u web -w /srv -e A=b web.2 ls -t --all").unwrap();
+    fn passes_trailing_flags_to_command() {
+        let parse = |line: &str| Cli::parse_args(line.split(' ')).map(|cli| format!("{cli:?}"));
+        let flags = parse("swarmctl exec -it -u web -w /srv -e A=b web.2 ls -t --all").unwrap();
         for part in [r#"command: ["ls", "-t", "--all"]"#, "tty: true", "detach: false"] {
             assert!(flags.contains(part), "{flags}");
         }
         assert_eq!(
-            read("swarmctl exec web.2 -i sh").unwrap(),
-            read("swarmctl exec -i web.2 sh").unwrap()
+            parse("swarmctl exec web.2 -i sh").unwrap(),
+            parse("swarmctl exec -i web.2 sh").unwrap()
         );
-        for wrong in ["exec", "exec web.1", "exec -di web.1 sh"] {
-            assert!(read(&format!("swarmctl {wrong}")).is_err(), "{wrong}");
+        for invalid in ["exec", "exec web.1", "exec -di web.1 sh"] {
+            assert!(parse(&format!("swarmctl {invalid}")).is_err(), "{invalid}");
         }
     }
 }

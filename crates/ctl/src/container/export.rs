@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use hyper::Method;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::engine::archive;
 
@@ -27,8 +27,8 @@ impl ExportFlags {
     /// Writes the archive.
     pub async fn run(self, client: &Client) -> Result<()> {
         archive::check_output(self.output.as_deref())?;
-        let found = self.node.find(client, &self.container).await?;
-        let files = found.engine.ask(Method::GET, found.path("export", &[])).await?;
-        archive::save(files, self.output.as_deref()).await
+        let container = self.node.find(client, &self.container).await?;
+        let response = container.engine.request(Method::GET, container.path("export", &[])).await?;
+        archive::save(response, self.output.as_deref()).await
     }
 }

@@ -4,7 +4,7 @@
 pub mod limits;
 pub mod network;
 pub mod process;
-pub mod rights;
+pub mod security;
 pub mod storage;
 
 use std::collections::BTreeMap;
@@ -29,12 +29,12 @@ fn list<T: Serialize>(values: &[T]) -> Value {
 
 /// `KEY=VALUE`s as an object, or null if there are none.
 fn pairs(flag: &str, values: &[String]) -> Result<Value> {
-    let mut all = BTreeMap::new();
+    let mut map = BTreeMap::new();
     for value in values {
         let Some((key, value)) = value.split_once('=').filter(|(key, _)| !key.is_empty()) else {
             bail!("invalid {flag} \"{value}\": want KEY=VALUE");
         };
-        all.insert(key, value);
+        map.insert(key, value);
     }
-    Ok(if all.is_empty() { Value::Null } else { json!(all) })
+    Ok(if map.is_empty() { Value::Null } else { json!(map) })
 }

@@ -3,15 +3,15 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::inspect::{FormFlags, print};
+use crate::inspect::{FormatFlags, print};
 
 /// Flags of `container inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
     /// Containers, or tasks (web.1)
@@ -22,13 +22,13 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Shows all there is to say of the containers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut containers, mut errors) = (Vec::new(), Vec::new());
         for name in &self.containers {
             match self.node.find(client, name).await {
-                Ok(container) => found.push(container.shown),
+                Ok(container) => containers.push(container.inspect),
                 Err(error) => errors.push(error),
             }
         }
-        print(&found, errors, &self.form)
+        print(&containers, errors, &self.format)
     }
 }

@@ -9,11 +9,11 @@ use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
 use tokio_util::io::StreamReader;
 
-use super::place::NodeFlag;
-use super::streams::{show_frames, show_terminal};
+use super::resolve::NodeFlag;
+use super::streams::{copy_multiplexed, copy_raw};
 use crate::age::parse_for_engine;
 use crate::client::Client;
-use crate::engine::is_refused;
+use crate::engine::has_status;
 use crate::service::LogsFlags;
 
 /// Flags of `logs`.
@@ -32,36 +32,38 @@ impl ContainerLogsFlags {
     /// Shows the log of the container with this name, or else that of the service or task.
     pub async fn run(mut self, client: &Client) -> Result<()> {
         let common = &self.common;
-        let found = match self.node.find(client, &common.reference).await {
-            Ok(found) if !found.is_of_task() => found,
-            Err(error) if is_refused(&error, StatusCode::NOT_FOUND) => return Err(error),
+        let container = match self.node.find(client, &common.reference).await {
+            Ok(container) if !container.is_task() => container,
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
             // A task, or a service with any number of them.
             _ if self.until.is_some() => bail!("--until is not supported for services and tasks"),
-            found => {
-                let task = found.ok().and_then(|found| found.only_task(&self.common.reference));
+            result => {
+                let task =
+                    result.ok().and_then(|container| container.task_id(&self.common.reference));
                 self.common.reference = task.unwrap_or(self.common.reference);
                 return self.common.run(client).await;
             }
         };
         let now = SystemTime::now();
-        let word = |flag: bool| if flag { "1" } else { "0" };
+        let bool_param = |flag: bool| if flag { "1" } else { "0" };
         let since = parse_for_engine(common.read.since.as_deref(), now)?;
         let until = parse_for_engine(self.until.as_deref(), now)?;
-        let wanted = [
+        let query = [
             ("stdout", "1"),
             ("stderr", "1"),
-            ("follow", word(common.read.follow)),
-            ("timestamps", word(common.read.timestamps)),
+            ("follow", bool_param(common.read.follow)),
+            ("timestamps", bool_param(common.read.timestamps)),
             ("tail", &common.read.tail),
             ("since", &since),
             ("until", &until),
         ];
-        let answer = found.engine.ask(Method::GET, found.path("logs", &wanted)).await?;
-        let body = answer.into_body().into_data_stream().map_err(std::io::Error::other);
+        let response =
+            container.engine.request(Method::GET, container.path("logs", &query)).await?;
+        let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
         let mut reader = StreamReader::new(body);
-        match found.has_terminal() {
-            true => show_terminal(&mut reader).await?,
-            false => show_frames(&mut reader).await?,
+        match container.has_terminal() {
+            true => copy_raw(&mut reader).await?,
+            false => copy_multiplexed(&mut reader).await?,
         }
         Ok(())
     }

@@ -7,12 +7,12 @@ use anyhow::Result;
 use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
-use swarm_docker_json::time::{rfc3339, rough};
+use swarm_docker_types::time::{human_duration, rfc3339};
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{get_everywhere, path};
-use crate::filter::{Filter, FilterSet, Keys, TRUTH};
+use crate::engine::{get_from_all_nodes, path};
+use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
 
@@ -27,23 +27,24 @@ const NAMES: Column = ("NAMES", "Names");
 const SIZE: Column = ("SIZE", "Size");
 
 const COLUMNS: &[Column] = &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NAMES];
-const WITH_SIZES: &[Column] =
+const COLUMNS_WITH_SIZE: &[Column] =
     &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NAMES, SIZE];
-const OF_ALL: &[Column] = &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES];
-const OF_ALL_WITH_SIZES: &[Column] =
+const CLUSTER_COLUMNS: &[Column] =
+    &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES];
+const CLUSTER_COLUMNS_WITH_SIZE: &[Column] =
     &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES, SIZE];
 /// Characters of ids and commands that a table shows.
-const ID: usize = 12;
-const COMMAND: usize = 20;
+const SHORT_ID_LEN: usize = 12;
+const MAX_COMMAND_LEN: usize = 20;
 
-const FILTERS: Keys = Keys(&[
+const FILTERS: FilterKeys = FilterKeys(&[
     ("ancestor", &[]),
     ("before", &[]),
     ("exited", &[]),
     ("expose", &[]),
     ("health", &["none", "starting", "healthy", "unhealthy"]),
     ("id", &[]),
-    ("is-task", TRUTH),
+    ("is-task", BOOL_VALUES),
     ("isolation", &[]),
     ("label", &[]),
     ("name", &[]),
@@ -94,32 +95,36 @@ impl LsFlags {
     /// Lists the containers of one node or of all.
     pub async fn run(self, client: &Client) -> Result<()> {
         let path = self.path(&self.filters(client).await?);
-        let found = if self.nodes {
-            get_everywhere(client, &path).await?
+        let responses = if self.nodes {
+            get_from_all_nodes(client, &path).await?
         } else {
             let name = self.node.node.clone().unwrap_or_default();
             vec![(name, self.node.engine(client).get(path).await?)]
         };
-        let mut all: Vec<(&Value, &str)> = found
+        let mut entries: Vec<(&Value, &str)> = responses
             .iter()
             .flat_map(|(host, containers)| {
-                containers.as_array().into_iter().flatten().map(move |one| (one, host.as_str()))
+                containers
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .map(move |container| (container, host.as_str()))
             })
             .collect();
-        if let Some(most) = self.limit().filter(|_| self.nodes) {
+        if let Some(max) = self.limit().filter(|_| self.nodes) {
             // Each node has told its newest ones.
-            all.sort_by_key(|(container, _)| Reverse(container["Created"].as_u64()));
-            all.truncate(most);
+            entries.sort_by_key(|(container, _)| Reverse(container["Created"].as_u64()));
+            entries.truncate(max);
         }
-        let rows = all
+        let rows = entries
             .into_iter()
-            .map(|(container, host)| row_of(container, host, self.no_trunc))
+            .map(|(container, host)| container_row(container, host, self.no_trunc))
             .collect();
         let columns = match (self.nodes, self.size) {
             (false, false) => COLUMNS,
-            (false, true) => WITH_SIZES,
-            (true, false) => OF_ALL,
-            (true, true) => OF_ALL_WITH_SIZES,
+            (false, true) => COLUMNS_WITH_SIZE,
+            (true, false) => CLUSTER_COLUMNS,
+            (true, true) => CLUSTER_COLUMNS_WITH_SIZE,
         };
         Listing { columns, rows, key: "ID" }.print(&self.list)
     }
@@ -127,7 +132,7 @@ impl LsFlags {
     /// How many are wanted, if not all.
     fn limit(&self) -> Option<usize> {
         let last = if self.latest { 1 } else { self.last };
-        usize::try_from(last).ok().filter(|most| *most > 0)
+        usize::try_from(last).ok().filter(|max| *max > 0)
     }
 
     /// The filters as Docker's API takes them. Containers that others are compared with may be those of other nodes, and are
@@ -135,11 +140,11 @@ impl LsFlags {
     async fn filters(&self, client: &Client) -> Result<Value> {
         let mut filters = FilterSet::from(self.filter.as_slice()).json();
         for key in ["before", "since"] {
-            let named = filters.get_mut(key).and_then(Value::as_array_mut);
-            for reference in named.into_iter().flatten() {
+            let references = filters.get_mut(key).and_then(Value::as_array_mut);
+            for reference in references.into_iter().flatten() {
                 let name = reference.as_str().unwrap_or_default();
-                let found = self.node.find(client, name).await?;
-                *reference = found.shown["Created"].clone();
+                let container = self.node.find(client, name).await?;
+                *reference = container.inspect["Created"].clone();
             }
         }
         Ok(filters)
@@ -147,29 +152,30 @@ impl LsFlags {
 
     fn path(&self, filters: &Value) -> String {
         let filters = filters.to_string();
-        let limit = self.limit().map(|most| most.to_string());
-        let word = |flag| if flag { "1" } else { "0" };
-        let mut wanted = vec![("all", word(self.all)), ("size", word(self.size))];
+        let limit = self.limit().map(|max| max.to_string());
+        let bool_param = |flag| if flag { "1" } else { "0" };
+        let mut query = vec![("all", bool_param(self.all)), ("size", bool_param(self.size))];
         if let Some(limit) = &limit {
-            wanted.push(("limit", limit));
+            query.push(("limit", limit));
         }
         if filters != "{}" {
-            wanted.push(("filters", &filters));
+            query.push(("filters", &filters));
         }
-        path(&["containers", "json"], &wanted)
+        path(&["containers", "json"], &query)
     }
 }
 
 /// The fields of a container as the API lists it. `in_full` is for ids and commands.
-pub fn row_of(container: &Value, host: &str, in_full: bool) -> Value {
+pub fn container_row(container: &Value, host: &str, no_trunc: bool) -> Value {
     let text = |key: &str| container[key].as_str().unwrap_or_default();
-    let cut = |text: &str, most: usize| -> String {
-        match text.char_indices().nth(most - 1) {
-            Some((at, _)) if text.chars().count() > most => format!("{}…", &text[..at]),
+    let truncate = |text: &str, max: usize| -> String {
+        match text.char_indices().nth(max - 1) {
+            Some((end, _)) if text.chars().count() > max => format!("{}…", &text[..end]),
             _ => text.to_owned(),
         }
     };
-    let command = if in_full { text("Command").into() } else { cut(text("Command"), COMMAND) };
+    let command =
+        if no_trunc { text("Command").into() } else { truncate(text("Command"), MAX_COMMAND_LEN) };
     let names = container["Names"].as_array().into_iter().flatten();
     let names: Vec<&str> =
         names.filter_map(Value::as_str).map(|name| name.trim_start_matches('/')).collect();
@@ -179,16 +185,16 @@ pub fn row_of(container: &Value, host: &str, in_full: bool) -> Value {
     let id = text("Id");
     let size = |key: &str| swarm_api::size::format_decimal(container[key].as_u64().unwrap_or(0));
     json!({
-        "ID": if in_full { id } else { &id[..id.len().min(ID)] },
-        "Image": if in_full { text("Image") } else { without_digest(text("Image")) },
+        "ID": if no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] },
+        "Image": if no_trunc { text("Image") } else { without_digest(text("Image")) },
         "Command": format!("\"{command}\""),
         "CreatedAt": rfc3339(Some(&Timestamp { seconds: created.cast_signed(), nanos: 0 })),
-        "RunningFor": format!("{} ago", rough(age)),
+        "RunningFor": format!("{} ago", human_duration(age)),
         "Status": text("Status"),
         "State": text("State"),
         "Ports": ports(&container["Ports"]),
         "Names": names.join(","),
-        "Labels": labels::of_object(&container["Labels"]),
+        "Labels": labels::join_json(&container["Labels"]),
         "_Labels": container["Labels"],
         "Node": host,
         "Networks": keys(&container["NetworkSettings"]["Networks"]),
@@ -217,7 +223,7 @@ fn mounts(mounts: &Value) -> String {
 
 /// `0.0.0.0:8080->80/tcp, 443/tcp`
 fn ports(ports: &Value) -> String {
-    let one = |port: &Value| {
+    let format_port = |port: &Value| {
         let (target, kind) = (&port["PrivatePort"], port["Type"].as_str().unwrap_or("tcp"));
         match (port["PublicPort"].as_u64(), port["IP"].as_str().unwrap_or("0.0.0.0")) {
             (None, _) => format!("{target}/{kind}"),
@@ -227,7 +233,7 @@ fn ports(ports: &Value) -> String {
             (Some(published), ip) => format!("{ip}:{published}->{target}/{kind}"),
         }
     };
-    ports.as_array().into_iter().flatten().map(one).collect::<Vec<_>>().join(", ")
+    ports.as_array().into_iter().flatten().map(format_port).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -235,12 +241,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_shown_as_docker_shows_them() {
-        let all = json!([
+    fn formats_ports_like_docker() {
+        let input = json!([
             {"PrivatePort": 80, "Type": "tcp", "PublicPort": 8080, "IP": "0.0.0.0"},
             {"PrivatePort": 80, "Type": "tcp", "PublicPort": 8080, "IP": "::"},
             {"PrivatePort": 53, "Type": "udp"},
         ]);
-        assert_eq!(ports(&all), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
+        assert_eq!(ports(&input), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
     }
 }

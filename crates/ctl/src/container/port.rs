@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use clap::Args;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
@@ -23,29 +23,30 @@ pub struct PortFlags {
 impl PortFlags {
     /// Lists them.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let found = self.node.find(client, &self.container).await?;
-        let ports = found.shown["NetworkSettings"]["Ports"].as_object().cloned();
-        let wanted = self
+        let container = self.node.find(client, &self.container).await?;
+        let ports = container.inspect["NetworkSettings"]["Ports"].as_object().cloned();
+        let requested = self
             .port
             .as_ref()
             .map(|port| if port.contains('/') { port.clone() } else { format!("{port}/tcp") });
         let mut count = 0;
-        for (target, places) in ports.unwrap_or_default() {
-            if wanted.as_ref().is_some_and(|wanted| *wanted != target) {
+        for (target, bindings) in ports.unwrap_or_default() {
+            if requested.as_ref().is_some_and(|requested| *requested != target) {
                 continue;
             }
-            for place in places.as_array().into_iter().flatten() {
-                let text = |key: &str| place[key].as_str().unwrap_or_default();
+            for binding in bindings.as_array().into_iter().flatten() {
+                let text = |key: &str| binding[key].as_str().unwrap_or_default();
                 let ip = text("HostIp");
                 let ip = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
-                let start = if wanted.is_some() { String::new() } else { format!("{target} -> ") };
-                output::line(format_args!("{start}{ip}:{}", text("HostPort")))?;
+                let prefix =
+                    if requested.is_some() { String::new() } else { format!("{target} -> ") };
+                output::line(format_args!("{prefix}{ip}:{}", text("HostPort")))?;
                 count += 1;
             }
         }
-        match wanted {
-            Some(wanted) if count == 0 => {
-                bail!("no public port '{wanted}' published for {}", found.name())
+        match requested {
+            Some(requested) if count == 0 => {
+                bail!("no public port '{requested}' published for {}", container.name())
             }
             _ => Ok(()),
         }

@@ -18,15 +18,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::place::{Found, NodeFlag};
-use crate::client::{Client, ask};
+use super::resolve::{NodeFlag, ResolvedContainer};
+use crate::client::{Client, call};
 use crate::{output, service};
 
 /// Connections to a port that are carried at a time: more than a browser or a pool of clients opens. Further ones wait until
 /// others have ended.
-const CONNECTIONS: usize = 256;
+const MAX_CONNECTIONS: usize = 256;
 /// After an error of accept (out of descriptors) the next try waits.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Flags of `port-forward`.
 #[derive(Args, Debug)]
@@ -40,18 +40,18 @@ pub struct PortForwardFlags {
     #[arg(value_name = "SERVICE|CONTAINER")]
     target: String,
     /// Port of this machine and port of the container; without the first, it is the same, and 0 is any that is free
-    #[arg(value_name = "[LOCAL:]REMOTE", required = true, value_parser = Ports::parse)]
-    ports: Vec<Ports>,
+    #[arg(value_name = "[LOCAL:]REMOTE", required = true, value_parser = PortMapping::parse)]
+    ports: Vec<PortMapping>,
 }
 
 /// A port of this machine, and where it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Ports {
+struct PortMapping {
     local: u16,
     remote: u16,
 }
 
-impl Ports {
+impl PortMapping {
     fn parse(text: &str) -> Result<Self, String> {
         let (local, remote) = text.split_once(':').unwrap_or((text, text));
         match (local.parse::<u16>(), remote.parse::<u16>()) {
@@ -65,18 +65,18 @@ impl PortForwardFlags {
     /// Carries connections until the user ends it.
     pub async fn run(self, client: &Client) -> Result<()> {
         let target = Target { client: client.clone(), node: self.node, name: self.target };
-        let found = Mutex::new(Arc::new(target.find().await?));
-        let way = Way { target, found };
+        let container = Mutex::new(Arc::new(target.find().await?));
+        let forwarder = Forwarder { target, container };
         let mut listeners = Vec::new();
         for ports in &self.ports {
-            let wanted = SocketAddr::new(self.address, ports.local);
-            let listener = TcpListener::bind(wanted).await;
-            let listener = listener.with_context(|| format!("cannot listen on {wanted}"))?;
-            let (address, name) = (listener.local_addr()?, &way.target.name);
+            let bind_addr = SocketAddr::new(self.address, ports.local);
+            let listener = TcpListener::bind(bind_addr).await;
+            let listener = listener.with_context(|| format!("cannot listen on {bind_addr}"))?;
+            let (address, name) = (listener.local_addr()?, &forwarder.target.name);
             output::line(format_args!("{address} leads to port {} of {name}", ports.remote))?;
             listeners.push((listener, ports.remote));
         }
-        join_all(listeners.iter().map(|(listener, port)| way.serve(listener, *port))).await;
+        join_all(listeners.iter().map(|(listener, port)| forwarder.serve(listener, *port))).await;
         Ok(())
     }
 }
@@ -90,28 +90,28 @@ struct Target {
 
 impl Target {
     /// A container that runs: the one that is named, or that of a task of the service.
-    async fn find(&self) -> Result<Found> {
-        let refusal = match self.node.find(&self.client, &self.name).await {
-            Ok(found) if found.is_running() => return Ok(found),
-            Ok(found) => anyhow!("container {} is not running", found.name()),
+    async fn find(&self) -> Result<ResolvedContainer> {
+        let error = match self.node.find(&self.client, &self.name).await {
+            Ok(container) if container.is_running() => return Ok(container),
+            Ok(container) => anyhow!("container {} is not running", container.name()),
             Err(error) => error,
         };
         if self.node.node.is_some() {
-            return Err(refusal);
+            return Err(error);
         }
         match service::find(&self.client, &self.name).await {
             Ok(service) => self.find_task(service).await,
-            Err(_) => Err(refusal),
+            Err(_) => Err(error),
         }
     }
 
     /// That of the service's first task that runs.
-    async fn find_task(&self, service: Service) -> Result<Found> {
+    async fn find_task(&self, service: Service) -> Result<ResolvedContainer> {
         let request =
             ListTasksRequest { service_ids: vec![service.id], ..ListTasksRequest::default() };
-        let tasks = ask!(&self.client, list_tasks, request)?.tasks;
-        let runs = |task: &&Task| task.is_wanted() && task.state() == TaskState::Running;
-        match tasks.iter().filter(runs).min_by_key(|task| (task.slot, task.node_id.clone())) {
+        let tasks = call!(&self.client, list_tasks, request)?.tasks;
+        let is_running = |task: &&Task| task.should_run() && task.state() == TaskState::Running;
+        match tasks.iter().filter(is_running).min_by_key(|task| (task.slot, task.node_id.clone())) {
             Some(task) => self.node.find(&self.client, &task.id).await,
             None => bail!(
                 "no task of service {name} runs: see 'swarmctl service ps {name}'",
@@ -122,60 +122,60 @@ impl Target {
 }
 
 /// Leads to the container that was found last.
-struct Way {
+struct Forwarder {
     target: Target,
-    found: Mutex<Arc<Found>>,
+    container: Mutex<Arc<ResolvedContainer>>,
 }
 
-impl Way {
+impl Forwarder {
     /// Carries the connections that come in for a port of the container.
     async fn serve(&self, listener: &TcpListener, port: u16) {
-        let mut carried = FuturesUnordered::new();
+        let mut connections = FuturesUnordered::new();
         loop {
             tokio::select! {
-                accepted = listener.accept(), if carried.len() < CONNECTIONS => match accepted {
-                    Ok((stream, _)) => carried.push(self.carry(stream, port)),
+                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                    Ok((stream, _)) => connections.push(self.forward(stream, port)),
                     Err(error) => {
-                        output::note(format_args!("warning: could not take a connection: {error}"));
-                        sleep(PAUSE).await;
+                        output::diagnostic(format_args!("warning: could not take a connection: {error}"));
+                        sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 },
-                Some(ended) = carried.next() => if let Err(error) = ended {
-                    output::note(format_args!("error: {error:#}"));
+                Some(result) = connections.next() => if let Err(error) = result {
+                    output::diagnostic(format_args!("error: {error:#}"));
                 },
             }
         }
     }
 
     /// Passes everything on until both sides have ended, or one has gone.
-    async fn carry(&self, mut stream: TcpStream, port: u16) -> Result<()> {
-        let mut program = self.connect(port).await?;
+    async fn forward(&self, mut stream: TcpStream, port: u16) -> Result<()> {
+        let mut upstream = self.connect(port).await?;
         // Small messages are not to wait for more.
         let _ = stream.set_nodelay(true);
         // A side that goes early is no error here: it knows why.
-        let _ = copy_bidirectional(&mut stream, &mut program).await;
+        let _ = copy_bidirectional(&mut stream, &mut upstream).await;
         Ok(())
     }
 
     /// Connects to the program. If its container has been replaced, it is another one from now on.
     async fn connect(&self, port: u16) -> Result<TokioIo<Upgraded>> {
-        let known = self.found.lock().await.clone();
-        let refusal = match connect(&known, port).await {
+        let current = self.container.lock().await.clone();
+        let error = match connect(&current, port).await {
             Ok(connection) => return Ok(connection),
-            Err(refusal) => refusal,
+            Err(error) => error,
         };
         let next = Arc::new(self.target.find().await?);
-        if next.id == known.id {
-            return Err(refusal);
+        if next.id == current.id {
+            return Err(error);
         }
-        *self.found.lock().await = next.clone();
+        *self.container.lock().await = next.clone();
         connect(&next, port).await
     }
 }
 
-async fn connect(found: &Found, port: u16) -> Result<TokioIo<Upgraded>> {
-    let path = found.path("port-forward", &[("port", &port.to_string())]);
-    found.engine.open(path, &Value::Null).await
+async fn connect(container: &ResolvedContainer, port: u16) -> Result<TokioIo<Upgraded>> {
+    let path = container.path("port-forward", &[("port", &port.to_string())]);
+    container.engine.upgrade(path, &Value::Null).await
 }
 
 #[cfg(test)]
@@ -183,13 +183,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_port_is_the_same_on_both_sides() {
-        let ports = |local, remote| Ok(Ports { local, remote });
-        assert_eq!(Ports::parse("80"), ports(80, 80));
-        assert_eq!(Ports::parse("8080:80"), ports(8080, 80));
-        assert_eq!(Ports::parse("0:80"), ports(0, 80));
-        for wrong in ["", "0", "80:", ":80", "80:0", "1:2:3", "http", "70000"] {
-            assert!(Ports::parse(wrong).is_err(), "{wrong}");
+    fn parses_port_mappings() {
+        let ports = |local, remote| Ok(PortMapping { local, remote });
+        assert_eq!(PortMapping::parse("80"), ports(80, 80));
+        assert_eq!(PortMapping::parse("8080:80"), ports(8080, 80));
+        assert_eq!(PortMapping::parse("0:80"), ports(0, 80));
+        for invalid in ["", "0", "80:", ":80", "80:0", "1:2:3", "http", "70000"] {
+            assert!(PortMapping::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

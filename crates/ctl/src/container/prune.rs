@@ -5,20 +5,20 @@ use clap::Args;
 use serde_json::Value;
 use swarm_api::size::format_decimal;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
 use crate::filter::{self, Filter, FilterSet};
 use crate::input;
 use crate::output;
 
-const QUESTION: &str = "This removes all containers of the node that do not run";
+const PRUNE_WARNING: &str = "This removes all containers of the node that do not run";
 
 /// Flags of `container prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
     /// Only containers with this, as until=24h; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::FOR_PRUNE)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
     /// Do not ask first
     #[arg(short, long)]
@@ -30,16 +30,16 @@ pub struct PruneFlags {
 impl PruneFlags {
     /// Removes all containers of the node that do not run.
     pub async fn run(self, client: &Client) -> Result<()> {
-        if !self.force && !input::confirmed(QUESTION).await? {
+        if !self.force && !input::confirm(PRUNE_WARNING).await? {
             return Ok(());
         }
         let filters = FilterSet::from(self.filter.as_slice()).json().to_string();
         let path = path(&["containers", "prune"], &[("filters", &filters)]);
-        let done = self.node.engine(client).post(path, &Value::Null).await?;
-        for id in done["ContainersDeleted"].as_array().into_iter().flatten() {
+        let response = self.node.engine(client).post(path, &Value::Null).await?;
+        for id in response["ContainersDeleted"].as_array().into_iter().flatten() {
             output::line(id.as_str().unwrap_or_default())?;
         }
-        let freed = done["SpaceReclaimed"].as_u64().unwrap_or(0);
-        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(freed)))?)
+        let reclaimed = response["SpaceReclaimed"].as_u64().unwrap_or(0);
+        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
 }

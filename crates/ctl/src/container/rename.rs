@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::Value;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 
 /// Flags of `rename`.
@@ -23,8 +23,8 @@ pub struct RenameFlags {
 impl RenameFlags {
     /// Gives the container another name.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let found = self.node.find(client, &self.container).await?;
-        let path = found.path("rename", &[("name", &self.name)]);
-        found.engine.post(path, &Value::Null).await.map(drop)
+        let container = self.node.find(client, &self.container).await?;
+        let path = container.path("rename", &[("name", &self.name)]);
+        container.engine.post(path, &Value::Null).await.map(drop)
     }
 }

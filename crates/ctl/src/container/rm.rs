@@ -4,10 +4,10 @@ use anyhow::Result;
 use clap::Args;
 use hyper::{Method, StatusCode};
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{is_refused, path};
-use crate::failure::join;
+use crate::engine::{has_status, path};
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `rm`.
@@ -29,20 +29,23 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the containers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let word = |flag: bool| if flag { "1" } else { "0" };
-        let how = [("force", word(self.force)), ("v", word(self.volumes))];
+        let bool_param = |flag: bool| if flag { "1" } else { "0" };
+        let query = [("force", bool_param(self.force)), ("v", bool_param(self.volumes))];
         let mut errors = Vec::new();
         for name in &self.containers {
-            let removed = async {
-                let found = self.node.find(client, name).await?;
-                found.engine.ask(Method::DELETE, path(&["containers", &found.id], &how)).await
+            let remove = async {
+                let container = self.node.find(client, name).await?;
+                container
+                    .engine
+                    .request(Method::DELETE, path(&["containers", &container.id], &query))
+                    .await
             };
-            match removed.await {
+            match remove.await {
                 Ok(_) => output::line(name)?,
-                Err(error) if self.force && is_refused(&error, StatusCode::NOT_FOUND) => {}
+                Err(error) if self.force && has_status(&error, StatusCode::NOT_FOUND) => {}
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

@@ -8,14 +8,14 @@ use clap::Args;
 use hyper::Method;
 use serde_json::Value;
 
-use super::attach::Session;
+use super::attach::AttachSession;
 use super::create::CreateFlags;
-use super::place::Found;
+use super::resolve::ResolvedContainer;
 use super::signals::Signals;
-use super::wait::Waiting;
+use super::wait::ExitWaiter;
 use crate::client::Client;
-use crate::engine::{Refusal, path};
-use crate::failure::{NOT_RUN, Quiet};
+use crate::engine::{ApiError, path};
+use crate::error::{EXIT_RUN_FAILED, SilentExit};
 use crate::output;
 
 /// Flags of `run`.
@@ -43,61 +43,61 @@ impl RunFlags {
     /// Ends with the container, and with its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut signals = None;
-        let begun = async {
+        let create = async {
             if !self.detach {
                 // What cannot be attached to is not made.
-                self.create.streams(&self.detach_keys)?.check()?;
-                signals = self.sig_proxy.then(Signals::catch).transpose()?;
+                self.create.streams(&self.detach_keys)?.validate()?;
+                signals = self.sig_proxy.then(Signals::install).transpose()?;
             }
-            let id_file = self.cidfile.as_deref().map(new_file).transpose()?;
+            let id_file = self.cidfile.as_deref().map(create_cidfile).transpose()?;
             let id = self.create.create(client, !self.detach).await?;
             if let Some(mut file) = id_file {
                 file.write_all(id.as_bytes()).context("--cidfile")?;
             }
             let engine = self.create.node.engine(client);
-            let shown = engine.get(path(&["containers", &id, "json"], &[])).await?;
-            Ok::<_, anyhow::Error>(Found { engine, id, shown })
+            let inspect = engine.get(path(&["containers", &id, "json"], &[])).await?;
+            Ok::<_, anyhow::Error>(ResolvedContainer { engine, id, inspect })
         };
-        let found = begun.await.map_err(not_run)?;
+        let container = create.await.map_err(start_failure)?;
         if self.detach {
-            start(&found).await?;
-            return Ok(output::line(&found.id)?);
+            start(&container).await?;
+            return Ok(output::line(&container.id)?);
         }
-        let condition = if self.create.is_removed_at_end() { "removed" } else { "next-exit" };
-        let session = Session {
-            keys: self.detach_keys,
-            has_input: self.create.is_interactive(),
+        let condition = if self.create.auto_remove() { "removed" } else { "next-exit" };
+        let session = AttachSession {
+            detach_keys: self.detach_keys,
+            attach_stdin: self.create.is_interactive(),
             signals,
-            waiting: Waiting::begin(&found.engine, &found.id, condition).await?,
+            exit_waiter: ExitWaiter::start(&container.engine, &container.id, condition).await?,
         };
-        session.attach(&found, start(&found)).await
+        session.attach(&container, start(&container)).await
     }
 }
 
-fn new_file(path: &std::path::Path) -> Result<std::fs::File> {
-    let made = std::fs::File::create_new(path);
-    made.with_context(|| format!("--cidfile {}", path.display()))
+fn create_cidfile(path: &std::path::Path) -> Result<std::fs::File> {
+    let result = std::fs::File::create_new(path);
+    result.with_context(|| format!("--cidfile {}", path.display()))
 }
 
 /// Starts it. One that cannot be started is removed again: the next try would find its name taken.
-async fn start(found: &Found) -> Result<()> {
-    let Err(error) = found.engine.post(found.path("start", &[]), &Value::Null).await else {
+async fn start(container: &ResolvedContainer) -> Result<()> {
+    let Err(error) = container.engine.post(container.path("start", &[]), &Value::Null).await else {
         return Ok(());
     };
-    if error.downcast_ref::<Refusal>().is_some() {
-        let container = path(&["containers", &found.id], &[("v", "1")]);
+    if error.downcast_ref::<ApiError>().is_some() {
+        let delete_path = path(&["containers", &container.id], &[("v", "1")]);
         // With --rm, it is gone already.
-        let _ = found.engine.ask(Method::DELETE, container).await;
+        let _ = container.engine.request(Method::DELETE, delete_path).await;
     }
-    Err(not_run(error))
+    Err(start_failure(error))
 }
 
 /// Says why no container runs. A program that cannot be run ends this command as a shell would end.
-fn not_run(error: anyhow::Error) -> anyhow::Error {
-    if error.downcast_ref::<Quiet>().is_some() {
+fn start_failure(error: anyhow::Error) -> anyhow::Error {
+    if error.downcast_ref::<SilentExit>().is_some() {
         return error;
     }
-    output::note(format_args!("error: {error:#}"));
-    let code = error.downcast_ref::<Refusal>().and_then(|refusal| refusal.exit_code);
-    Quiet(code.unwrap_or(NOT_RUN)).into()
+    output::diagnostic(format_args!("error: {error:#}"));
+    let code = error.downcast_ref::<ApiError>().and_then(|api_error| api_error.exit_code);
+    SilentExit(code.unwrap_or(EXIT_RUN_FAILED)).into()
 }

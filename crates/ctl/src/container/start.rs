@@ -4,11 +4,11 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::Value;
 
-use super::attach::Session;
-use super::each::EachFlags;
-use super::place::NodeFlag;
+use super::attach::AttachSession;
+use super::lifecycle::ContainersFlags;
+use super::resolve::NodeFlag;
 use super::signals::Signals;
-use super::wait::Waiting;
+use super::wait::ExitWaiter;
 use crate::client::Client;
 
 /// Flags of `start`.
@@ -34,23 +34,23 @@ impl StartFlags {
     /// Starts the containers, or stays with the only one until its end.
     pub async fn run(self, client: &Client) -> Result<()> {
         if !self.attach && !self.interactive {
-            let each = EachFlags { node: self.node, containers: self.containers };
-            return each.run(client, "start", &[]).await;
+            let targets = ContainersFlags { node: self.node, containers: self.containers };
+            return targets.run(client, "start", &[]).await;
         }
         let [name] = &self.containers[..] else {
             bail!("you cannot attach to several containers at once");
         };
-        let found = self.node.find(client, name).await?;
-        if found.is_running() {
-            bail!("container {} runs already: use 'swarmctl attach'", found.name());
+        let container = self.node.find(client, name).await?;
+        if container.is_running() {
+            bail!("container {} runs already: use 'swarmctl attach'", container.name());
         }
-        let session = Session {
-            keys: self.detach_keys,
-            has_input: self.interactive && found.shown["Config"]["OpenStdin"] == true,
-            signals: Some(Signals::catch()?),
-            waiting: Waiting::begin(&found.engine, &found.id, "next-exit").await?,
+        let session = AttachSession {
+            detach_keys: self.detach_keys,
+            attach_stdin: self.interactive && container.inspect["Config"]["OpenStdin"] == true,
+            signals: Some(Signals::install()?),
+            exit_waiter: ExitWaiter::start(&container.engine, &container.id, "next-exit").await?,
         };
-        let start = found.engine.post(found.path("start", &[]), &Value::Null);
-        session.attach(&found, async { start.await.map(drop) }).await
+        let start = container.engine.post(container.path("start", &[]), &Value::Null);
+        session.attach(&container, async { start.await.map(drop) }).await
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use swarm_api::size::{format_binary, format_decimal};
 use tokio::time::sleep;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
 use crate::listing::{Column, ListFlags, Listing};
@@ -27,13 +27,13 @@ const COLUMNS: &[Column] = &[
     ("PIDS", "PIDs"),
 ];
 /// Characters of ids that a table shows.
-const ID: usize = 12;
+const SHORT_ID_LEN: usize = 12;
 /// Containers that are measured at the same time.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 /// Between two samples. Shares of CPU time are of this time.
-const EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Moves to the upper left corner of a terminal, and clears what was there.
-const AGAIN: &str = "\x1b[H\x1b[J";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// What containers have used up to a moment, by their ids.
 type Samples = BTreeMap<String, Value>;
@@ -65,74 +65,79 @@ impl StatsFlags {
         if !self.no_stream && self.list.table.output.is_some() {
             bail!("--output shows one document: use it with --no-stream");
         }
-        let start = if !self.no_stream && output::is_terminal() { AGAIN } else { "" };
-        let mut before = self.sample(client).await?;
+        let prefix = if !self.no_stream && output::is_terminal() { CLEAR_SCREEN } else { "" };
+        let mut previous = self.sample(client).await?;
         loop {
-            sleep(EVERY).await;
-            let now = self.sample(client).await?;
+            sleep(SAMPLE_INTERVAL).await;
+            let current = self.sample(client).await?;
             let row = |(id, sample): (&String, &Value)| {
-                self.row(id, sample, before.get(id).unwrap_or(&Value::Null))
+                self.row(id, sample, previous.get(id).unwrap_or(&Value::Null))
             };
             let listing =
-                Listing { columns: COLUMNS, rows: now.iter().map(row).collect(), key: "ID" };
-            output::raw(format!("{start}{}", listing.render(&self.list)?).as_bytes())?;
+                Listing { columns: COLUMNS, rows: current.iter().map(row).collect(), key: "ID" };
+            output::raw(format!("{prefix}{}", listing.render(&self.list)?).as_bytes())?;
             if self.no_stream {
                 return Ok(());
             }
-            before = now;
+            previous = current;
         }
     }
 
     async fn sample(&self, client: &Client) -> Result<Samples> {
-        let mut wanted = Vec::new();
+        let mut targets = Vec::new();
         if self.containers.is_empty() {
             let engine = self.node.engine(client);
             let all = if self.all { "1" } else { "0" };
-            let found = engine.get(path(&["containers", "json"], &[("all", all)])).await?;
-            let ids = found.as_array().into_iter().flatten().filter_map(|one| one["Id"].as_str());
-            wanted.extend(ids.map(|id| (engine.clone(), id.to_owned())));
+            let containers = engine.get(path(&["containers", "json"], &[("all", all)])).await?;
+            let ids = containers
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|container| container["Id"].as_str());
+            targets.extend(ids.map(|id| (engine.clone(), id.to_owned())));
         }
         for name in &self.containers {
-            let found = self.node.find(client, name).await?;
-            wanted.push((found.engine, found.id));
+            let container = self.node.find(client, name).await?;
+            targets.push((container.engine, container.id));
         }
-        let asked = wanted.into_iter().map(|(engine, id)| async move {
-            let how = [("stream", "0"), ("one-shot", "1")];
+        let requests = targets.into_iter().map(|(engine, id)| async move {
+            let query = [("stream", "0"), ("one-shot", "1")];
             // One that is removed meanwhile is left out.
-            let sample = engine.get(path(&["containers", &id, "stats"], &how)).await.ok()?;
+            let sample = engine.get(path(&["containers", &id, "stats"], &query)).await.ok()?;
             Some((id, sample))
         });
-        let samples = stream::iter(asked).buffer_unordered(AT_ONCE);
+        let samples = stream::iter(requests).buffer_unordered(MAX_CONCURRENCY);
         Ok(samples.filter_map(std::future::ready).collect().await)
     }
 
-    fn row(&self, id: &str, now: &Value, before: &Value) -> Value {
-        let name = now["name"].as_str().unwrap_or_default().trim_start_matches('/');
-        let memory = &now["memory_stats"];
+    fn row(&self, id: &str, current: &Value, previous: &Value) -> Value {
+        let name = current["name"].as_str().unwrap_or_default().trim_start_matches('/');
+        let memory = &current["memory_stats"];
         let (used, limit) = (number(&memory["usage"]), number(&memory["limit"]));
         let cache = number(&memory["stats"]["inactive_file"]);
         let used = used.saturating_sub(cache.max(number(&memory["stats"]["total_inactive_file"])));
-        let networks = now["networks"].as_object().into_iter().flat_map(|all| all.values());
-        let (received, sent) = networks.fold((0, 0), |(received, sent), one| {
-            (received + number(&one["rx_bytes"]), sent + number(&one["tx_bytes"]))
+        let networks =
+            current["networks"].as_object().into_iter().flat_map(|networks| networks.values());
+        let (received, sent) = networks.fold((0, 0), |(received, sent), network| {
+            (received + number(&network["rx_bytes"]), sent + number(&network["tx_bytes"]))
         });
-        let disks = now["blkio_stats"]["io_service_bytes_recursive"].as_array();
+        let disks = current["blkio_stats"]["io_service_bytes_recursive"].as_array();
         let disk = |op: &str| {
-            let of = disks.into_iter().flatten();
-            let of =
-                of.filter(|one| one["op"].as_str().is_some_and(|o| o.eq_ignore_ascii_case(op)));
-            format_decimal(of.map(|one| number(&one["value"])).sum())
+            let entries = disks.into_iter().flatten();
+            let entries = entries
+                .filter(|entry| entry["op"].as_str().is_some_and(|o| o.eq_ignore_ascii_case(op)));
+            format_decimal(entries.map(|entry| number(&entry["value"])).sum())
         };
         json!({
-            "ID": if self.no_trunc { id } else { &id[..id.len().min(ID)] },
+            "ID": if self.no_trunc { id } else { &id[..id.len().min(SHORT_ID_LEN)] },
             "Container": id,
             "Name": name,
-            "CPUPerc": format!("{:.2}%", cpu_share(now, before)),
+            "CPUPerc": format!("{:.2}%", cpu_percent(current, previous)),
             "MemUsage": format!("{} / {}", format_binary(used), format_binary(limit)),
             "MemPerc": format!("{:.2}%", percent(used, limit)),
             "NetIO": format!("{} / {}", format_decimal(received), format_decimal(sent)),
             "BlockIO": format!("{} / {}", disk("read"), disk("write")),
-            "PIDs": number(&now["pids_stats"]["current"]),
+            "PIDs": number(&current["pids_stats"]["current"]),
         })
     }
 }
@@ -141,18 +146,18 @@ fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
 
-fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 }
+fn percent(part: u64, total: u64) -> f64 {
+    if total == 0 { 0.0 } else { part as f64 * 100.0 / total as f64 }
 }
 
 /// The share of one CPU's time between two samples, in percent: two busy CPUs are 200.
-fn cpu_share(now: &Value, before: &Value) -> f64 {
-    let since = |key: fn(&Value) -> &Value| {
-        number(key(&now["cpu_stats"])).saturating_sub(number(key(&before["cpu_stats"])))
+fn cpu_percent(current: &Value, previous: &Value) -> f64 {
+    let delta = |key: fn(&Value) -> &Value| {
+        number(key(&current["cpu_stats"])).saturating_sub(number(key(&previous["cpu_stats"])))
     };
-    let used = since(|cpu| &cpu["cpu_usage"]["total_usage"]);
-    let passed = since(|cpu| &cpu["system_cpu_usage"]);
-    percent(used, passed) * number(&now["cpu_stats"]["online_cpus"]) as f64
+    let used = delta(|cpu| &cpu["cpu_usage"]["total_usage"]);
+    let system = delta(|cpu| &cpu["system_cpu_usage"]);
+    percent(used, system) * number(&current["cpu_stats"]["online_cpus"]) as f64
 }
 
 #[cfg(test)]
@@ -160,13 +165,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_busy_cpus_are_two_hundred_percent() {
-        let sample = |used: u64, passed: u64| {
+    fn cpu_percent_scales_with_cpu_count() {
+        let sample = |used: u64, system: u64| {
             json!({"cpu_stats": {
-                "cpu_usage": {"total_usage": used}, "system_cpu_usage": passed, "online_cpus": 4,
+                "cpu_usage": {"total_usage": used}, "system_cpu_usage": system, "online_cpus": 4,
             }})
         };
-        assert_eq!(cpu_share(&sample(30, 140), &sample(10, 100)), 200.0);
-        assert_eq!(cpu_share(&sample(30, 140), &sample(30, 140)), 0.0);
+        assert_eq!(cpu_percent(&sample(30, 140), &sample(10, 100)), 200.0);
+        assert_eq!(cpu_percent(&sample(30, 140), &sample(30, 140)), 0.0);
     }
 }

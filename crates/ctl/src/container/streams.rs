@@ -1,6 +1,6 @@
 //! The user's side of a container's streams: what is typed goes there, what it writes is shown here.
 
-mod keyboard;
+mod raw_mode;
 
 use std::io::IsTerminal;
 
@@ -16,42 +16,42 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::keyboard::Keyboard;
+use self::raw_mode::RawMode;
 use crate::engine::{Engine, path};
-use crate::failure::terminated as terminated_by_signal;
+use crate::error::terminated as terminated_by_signal;
 
 /// Bytes that are passed on at once.
-const CHUNK: usize = 64 << 10;
+const BUFFER_SIZE: usize = 64 << 10;
 /// The head of a frame: the stream in its first byte, the length in its last four. See `/containers/{id}/attach`.
-const HEAD: usize = 8;
+const HEADER_LEN: usize = 8;
 const STDERR: u8 = 2;
 
 /// How a user and a container are connected.
 #[derive(Debug, Clone)]
-pub struct Streams {
+pub struct StreamOptions {
     /// Whether standard input is passed on.
-    pub has_input: bool,
+    pub attach_stdin: bool,
     /// Whether the container's side is a terminal.
-    pub has_terminal: bool,
+    pub tty: bool,
     /// The keys that leave the container.
     pub keys: DetachKeys,
     /// Whether signals to this program are passed on. Otherwise SIGTERM ends it.
-    pub passes_signals: bool,
+    pub proxy_signals: bool,
 }
 
 /// Why a connection has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub enum End {
+pub enum StreamEnd {
     /// The other side has.
-    Ended,
+    Closed,
     /// The user has left it.
-    Left,
+    Detached,
 }
 
-impl Streams {
+impl StreamOptions {
     /// Refuses a terminal without a keyboard for it.
-    pub fn check(&self) -> Result<()> {
-        if self.has_terminal && self.has_input && !std::io::stdin().is_terminal() {
+    pub fn validate(&self) -> Result<()> {
+        if self.tty && self.attach_stdin && !std::io::stdin().is_terminal() {
             bail!("the input is no terminal: leave -t out, or -i");
         }
         Ok(())
@@ -59,73 +59,74 @@ impl Streams {
 
     /// Passes everything on until the other side has ended, or the user has left it. `terminal` has the size of the user's while
     /// that lasts.
-    pub async fn run(self, connection: TokioIo<Upgraded>, terminal: Terminal) -> Result<End> {
-        let is_keyboard = self.has_input && self.has_terminal;
-        let _keyboard = is_keyboard.then(Keyboard::take).transpose()?;
-        let _resizing =
-            self.has_terminal.then(|| AbortOnDropHandle::new(tokio::spawn(terminal.follow())));
+    pub async fn run(
+        self,
+        connection: TokioIo<Upgraded>,
+        terminal: RemoteTty,
+    ) -> Result<StreamEnd> {
+        let is_raw = self.attach_stdin && self.tty;
+        let _raw_mode = is_raw.then(RawMode::enable).transpose()?;
+        let _resize_task =
+            self.tty.then(|| AbortOnDropHandle::new(tokio::spawn(terminal.sync_size())));
         let (mut reader, writer) = split(connection);
-        let left = CancellationToken::new();
-        let keys = is_keyboard.then_some(self.keys);
-        let typing = tokio::spawn(send_input(writer, self.has_input, keys, left.clone()));
-        let _typing = AbortOnDropHandle::new(typing);
+        let detached = CancellationToken::new();
+        let keys = is_raw.then_some(self.keys);
+        let input_task =
+            tokio::spawn(send_input(writer, self.attach_stdin, keys, detached.clone()));
+        let _input_task = AbortOnDropHandle::new(input_task);
         let mut terminated = signal(SignalKind::terminate())?;
-        let shown = async {
-            if self.has_terminal {
-                show_terminal(&mut reader).await
-            } else {
-                show_frames(&mut reader).await
-            }
+        let output = async {
+            if self.tty { copy_raw(&mut reader).await } else { copy_multiplexed(&mut reader).await }
         };
         tokio::select! {
-            shown = shown => shown?,
-            _ = terminated.recv(), if !self.passes_signals => return Err(terminated_by_signal()),
+            result = output => result?,
+            _ = terminated.recv(), if !self.proxy_signals => return Err(terminated_by_signal()),
         }
-        if !left.is_cancelled() {
-            return Ok(End::Ended);
+        if !detached.is_cancelled() {
+            return Ok(StreamEnd::Closed);
         }
         // What comes next does not belong to the line that was left.
         stderr().write_all(b"\r\n").await?;
-        Ok(End::Left)
+        Ok(StreamEnd::Detached)
     }
 }
 
 /// Copies so many bytes, or all that there are. Returns how many.
 async fn copy(
-    from: &mut (impl AsyncRead + Unpin),
-    to: &mut (impl AsyncWrite + Unpin),
+    reader: &mut (impl AsyncRead + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
     count: u64,
 ) -> std::io::Result<u64> {
-    let (mut buffer, mut left) = (vec![0; CHUNK], count);
-    while left > 0 {
-        let room = usize::try_from(left).unwrap_or(CHUNK).min(CHUNK);
-        let read = from.read(&mut buffer[..room]).await?;
+    let (mut buffer, mut remaining) = (vec![0; BUFFER_SIZE], count);
+    while remaining > 0 {
+        let limit = usize::try_from(remaining).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);
+        let read = reader.read(&mut buffer[..limit]).await?;
         if read == 0 {
             break;
         }
-        to.write_all(&buffer[..read]).await?;
-        to.flush().await?;
-        left -= read as u64;
+        writer.write_all(&buffer[..read]).await?;
+        writer.flush().await?;
+        remaining -= read as u64;
     }
-    Ok(count - left)
+    Ok(count - remaining)
 }
 
 /// Shows what a terminal shows, until its end.
-pub async fn show_terminal(from: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
-    copy(from, &mut stdout(), u64::MAX).await.map(drop)
+pub async fn copy_raw(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
+    copy(reader, &mut stdout(), u64::MAX).await.map(drop)
 }
 
 /// Shows frames, each on the stream that it belongs to, until there are no more.
-pub async fn show_frames(from: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
+pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
     let (mut out, mut err) = (stdout(), stderr());
-    let mut head = [0; HEAD];
-    while from.read(&mut head[..1]).await? > 0 {
-        from.read_exact(&mut head[1..]).await?;
-        let length = u32::from_be_bytes([head[4], head[5], head[6], head[7]]).into();
-        let copied = if head[0] == STDERR {
-            copy(from, &mut err, length).await?
+    let mut header = [0; HEADER_LEN];
+    while reader.read(&mut header[..1]).await? > 0 {
+        reader.read_exact(&mut header[1..]).await?;
+        let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]).into();
+        let copied = if header[0] == STDERR {
+            copy(reader, &mut err, length).await?
         } else {
-            copy(from, &mut out, length).await?
+            copy(reader, &mut out, length).await?
         };
         if copied < length {
             return Err(std::io::ErrorKind::UnexpectedEof.into());
@@ -137,17 +138,17 @@ pub async fn show_frames(from: &mut (impl AsyncRead + Unpin)) -> std::io::Result
 /// Sends what is typed, until its end. The other side looks for the keys too, and lets the user go.
 async fn send_input(
     mut writer: WriteHalf<TokioIo<Upgraded>>,
-    has_input: bool,
+    attach_stdin: bool,
     mut keys: Option<DetachKeys>,
-    left: CancellationToken,
+    detached: CancellationToken,
 ) {
-    let (mut stdin, mut buffer) = (stdin(), vec![0; CHUNK]);
-    while has_input && let Ok(count @ 1..) = stdin.read(&mut buffer).await {
-        let typed = &buffer[..count];
-        if keys.as_mut().is_some_and(|keys| keys.pass(typed).is_none()) {
-            left.cancel();
+    let (mut stdin, mut buffer) = (stdin(), vec![0; BUFFER_SIZE]);
+    while attach_stdin && let Ok(count @ 1..) = stdin.read(&mut buffer).await {
+        let input = &buffer[..count];
+        if keys.as_mut().is_some_and(|keys| keys.filter(input).is_none()) {
+            detached.cancel();
         }
-        if writer.write_all(typed).await.is_err() || writer.flush().await.is_err() {
+        if writer.write_all(input).await.is_err() || writer.flush().await.is_err() {
             return;
         }
     }
@@ -156,23 +157,23 @@ async fn send_input(
 }
 
 /// The terminal of a container or a command, whose size follows that of the user's.
-pub struct Terminal {
+pub struct RemoteTty {
     engine: Engine,
     /// `containers` or `exec`.
     kind: &'static str,
     id: String,
 }
 
-impl Terminal {
-    pub fn of_container(engine: &Engine, id: &str) -> Self {
+impl RemoteTty {
+    pub fn for_container(engine: &Engine, id: &str) -> Self {
         Self { engine: engine.clone(), kind: "containers", id: id.to_owned() }
     }
 
-    pub fn of_command(engine: &Engine, id: &str) -> Self {
+    pub fn for_exec(engine: &Engine, id: &str) -> Self {
         Self { engine: engine.clone(), kind: "exec", id: id.to_owned() }
     }
 
-    async fn follow(self) {
+    async fn sync_size(self) {
         let Ok(mut changed) = signal(SignalKind::window_change()) else { return };
         loop {
             let [height, width] = size().map(|side| side.to_string());

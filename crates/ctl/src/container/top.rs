@@ -3,9 +3,9 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::Value;
-use swarm_api::text::on_one_line;
+use swarm_api::sanitize::escape_single_line;
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::table::align;
 use crate::{output, top};
@@ -32,16 +32,17 @@ impl TopFlags {
             }
             return top::run(client).await;
         };
-        let found = self.node.find(client, container).await?;
+        let container = self.node.find(client, container).await?;
         let options = self.options.join(" ");
-        let shown = found.engine.get(found.path("top", &[("ps_args", &options)])).await?;
+        let response =
+            container.engine.get(container.path("top", &[("ps_args", &options)])).await?;
         let line = |cells: &Value| {
             let cells = cells.as_array().into_iter().flatten().filter_map(Value::as_str);
-            cells.map(|cell| on_one_line(cell).into_owned()).collect::<Vec<_>>().join("\t")
+            cells.map(|cell| escape_single_line(cell).into_owned()).collect::<Vec<_>>().join("\t")
         };
-        let processes = shown["Processes"].as_array().into_iter().flatten();
+        let processes = response["Processes"].as_array().into_iter().flatten();
         let lines: Vec<String> =
-            std::iter::once(&shown["Titles"]).chain(processes).map(line).collect();
+            std::iter::once(&response["Titles"]).chain(processes).map(line).collect();
         Ok(output::raw(align(&lines).as_bytes())?)
     }
 }

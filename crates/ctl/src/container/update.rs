@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::create::restart_policy;
 use super::flags::limits::LimitFlags;
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::failure::join;
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `container update`.
@@ -44,11 +44,11 @@ impl UpdateFlags {
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 
     async fn update(&self, client: &Client, name: &str, changes: &Value) -> Result<()> {
-        let found = self.node.find(client, name).await?;
-        found.engine.post(found.path("update", &[]), changes).await.map(drop)
+        let container = self.node.find(client, name).await?;
+        container.engine.post(container.path("update", &[]), changes).await.map(drop)
     }
 }

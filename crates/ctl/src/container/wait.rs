@@ -5,10 +5,10 @@ use clap::Args;
 use hyper::body::Incoming;
 use hyper::{Method, Response};
 
-use super::place::NodeFlag;
+use super::resolve::NodeFlag;
 use crate::client::Client;
-use crate::engine::{Engine, path, read};
-use crate::failure::join;
+use crate::engine::{Engine, path, read_json};
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `wait`.
@@ -27,34 +27,38 @@ impl WaitFlags {
         let mut errors = Vec::new();
         for name in &self.containers {
             let code = async {
-                let found = self.node.find(client, name).await?;
-                Waiting::begin(&found.engine, &found.id, "not-running").await?.exit_code().await
+                let container = self.node.find(client, name).await?;
+                ExitWaiter::start(&container.engine, &container.id, "not-running")
+                    .await?
+                    .exit_code()
+                    .await
             };
             match code.await {
                 Ok(code) => output::line(code)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }
 
 /// The engine has begun to wait for the end of a container.
-pub struct Waiting(Response<Incoming>);
+pub struct ExitWaiter(Response<Incoming>);
 
-impl Waiting {
+impl ExitWaiter {
     /// `condition` is `not-running`, `next-exit` or `removed`.
-    pub async fn begin(engine: &Engine, id: &str, condition: &str) -> Result<Self> {
+    pub async fn start(engine: &Engine, id: &str, condition: &str) -> Result<Self> {
         let path = path(&["containers", id, "wait"], &[("condition", condition)]);
-        engine.ask(Method::POST, path).await.map(Self)
+        engine.request(Method::POST, path).await.map(Self)
     }
 
     /// That with which the container has ended.
     pub async fn exit_code(self) -> Result<i64> {
-        let told = read(self.0).await?;
-        if let Some(message) = told["Error"]["Message"].as_str().filter(|text| !text.is_empty()) {
+        let response = read_json(self.0).await?;
+        if let Some(message) = response["Error"]["Message"].as_str().filter(|text| !text.is_empty())
+        {
             bail!("{message}");
         }
-        told["StatusCode"].as_i64().context("the engine told no exit code")
+        response["StatusCode"].as_i64().context("the engine told no exit code")
     }
 }

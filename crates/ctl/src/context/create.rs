@@ -3,8 +3,8 @@
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 
-use super::format::{Context, Files};
-use super::store::Contexts;
+use super::format::{Context, TlsFiles};
+use super::store::ContextStore;
 use crate::endpoint::Endpoint;
 use crate::{input, output};
 
@@ -26,16 +26,16 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Makes the context and shows its name.
     pub fn run(self) -> Result<()> {
-        let (hosts, files) = read(&self.docker)?;
+        let (hosts, files) = parse_endpoint(&self.docker)?;
         let Self { name, description, .. } = self;
-        Contexts::open()?.add(&Context { name: name.clone(), description, hosts, files })?;
+        ContextStore::open()?.add(&Context { name: name.clone(), description, hosts, files })?;
         output::line(&name)?;
-        output::note(format_args!("Successfully created context \"{name}\""));
+        output::diagnostic(format_args!("Successfully created context \"{name}\""));
         Ok(())
     }
 }
 
-fn read(text: &str) -> Result<(Vec<String>, Option<Files>)> {
+fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
     let (mut hosts, mut files) = (Vec::new(), [const { None }; 3]);
     let file = |path: &str| {
         input::read_text(path).map(Some).with_context(|| format!("cannot read {path}"))
@@ -53,7 +53,7 @@ fn read(text: &str) -> Result<(Vec<String>, Option<Files>)> {
         bail!("the endpoint has no host: name one as host=tcp://HOST or host=ssh://HOST");
     }
     let files = match files {
-        [Some(ca), Some(certificate), Some(key)] => Some(Files { ca, certificate, key }),
+        [Some(ca), Some(certificate), Some(key)] => Some(TlsFiles { ca, certificate, key }),
         [None, None, None] => None,
         _ => bail!("ca, cert and key belong together: give all of them, or none"),
     };
@@ -68,14 +68,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_has_hosts_and_all_files_or_none() {
-        let hosts = read("host=ssh://root@m1,host=ssh://m2").unwrap().0;
+    fn endpoint_requires_host_and_complete_tls_files() {
+        let hosts = parse_endpoint("host=ssh://root@m1,host=ssh://m2").unwrap().0;
         assert_eq!(hosts, ["ssh://root@m1", "ssh://m2"]);
-        for wrong in ["", "ca=/dev/null", "host=tcp://m1", "host=x", "host=ssh://m1,key=/dev/null"]
+        for invalid in
+            ["", "ca=/dev/null", "host=tcp://m1", "host=x", "host=ssh://m1,key=/dev/null"]
         {
-            assert!(read(wrong).is_err(), "{wrong}");
+            assert!(parse_endpoint(invalid).is_err(), "{invalid}");
         }
-        let all = "host=tcp://m1,ca=/dev/null,cert=/dev/null,key=/dev/null";
-        assert!(read(all).unwrap().1.is_some());
+        let complete = "host=tcp://m1,ca=/dev/null,cert=/dev/null,key=/dev/null";
+        assert!(parse_endpoint(complete).unwrap().1.is_some());
     }
 }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use clap::Args;
 
-use super::store::Contexts;
-use crate::draft::save;
+use super::store::ContextStore;
 use crate::output;
+use crate::private_file::save;
 
 /// Arguments of `context export`.
 #[derive(Args, Debug)]
@@ -24,7 +24,7 @@ pub struct ExportFlags {
 impl ExportFlags {
     /// Writes the file.
     pub fn run(self) -> Result<()> {
-        let data = Contexts::open()?.get(&self.name)?.archive()?;
+        let data = ContextStore::open()?.get(&self.name)?.archive()?;
         let file = self.file.unwrap_or_else(|| format!("{}.dockercontext", self.name).into());
         if file == Path::new("-") {
             if std::io::stdout().is_terminal() {
@@ -33,7 +33,7 @@ impl ExportFlags {
             return Ok(output::raw(&data)?);
         }
         save(&file, &data)?;
-        output::note(format_args!("Written file \"{}\"", file.display()));
+        output::diagnostic(format_args!("Written file \"{}\"", file.display()));
         Ok(())
     }
 }

@@ -13,13 +13,13 @@ pub const CA: &str = "ca.pem";
 pub const CERTIFICATE: &str = "cert.pem";
 pub const KEY: &str = "key.pem";
 /// Folder of the archive with the files, named after Docker's endpoint.
-const TLS: &str = "tls/docker";
+const TLS_DIR: &str = "tls/docker";
 /// Bytes of a file in an archive: a chain of certificates has some thousands.
-const FILE_MAX: u64 = 1 << 20;
+const MAX_FILE_SIZE: u64 = 1 << 20;
 
 /// The files of a client, in PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Files {
+pub struct TlsFiles {
     /// Roots by which it knows the nodes.
     pub ca: String,
     pub certificate: String,
@@ -33,21 +33,21 @@ pub struct Context {
     pub description: String,
     /// As `tcp://m1:2376`. Any of them will do.
     pub hosts: Vec<String>,
-    pub files: Option<Files>,
+    pub files: Option<TlsFiles>,
 }
 
-impl Files {
+impl TlsFiles {
     /// Reads them from a folder, by the names that Docker's clients look for.
-    pub fn read(folder: &Path) -> Result<Self> {
+    pub fn read(dir: &Path) -> Result<Self> {
         let file = |name: &str| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
         };
         Ok(Self { ca: file(CA)?, certificate: file(CERTIFICATE)?, key: file(KEY)? })
     }
 
     /// Their names and texts.
-    pub fn each(&self) -> [(&'static str, &str); 3] {
+    pub fn entries(&self) -> [(&'static str, &str); 3] {
         [(CA, &self.ca), (CERTIFICATE, &self.certificate), (KEY, &self.key)]
     }
 }
@@ -64,10 +64,11 @@ impl Context {
     }
 
     /// Reads what [`Self::meta`] or Docker has written, for a context called `name`.
-    pub fn of(name: &str, meta: &Value, files: Option<Files>) -> Self {
+    pub fn from_meta(name: &str, meta: &Value, files: Option<TlsFiles>) -> Self {
         let endpoints = &meta["Endpoints"];
-        let own = endpoints["swarm"]["Hosts"].as_array().into_iter().flatten();
-        let mut hosts: Vec<String> = own.filter_map(|h| h.as_str().map(str::to_owned)).collect();
+        let swarm_hosts = endpoints["swarm"]["Hosts"].as_array().into_iter().flatten();
+        let mut hosts: Vec<String> =
+            swarm_hosts.filter_map(|h| h.as_str().map(str::to_owned)).collect();
         if hosts.is_empty() {
             hosts.extend(endpoints["docker"]["Host"].as_str().map(str::to_owned));
         }
@@ -79,8 +80,8 @@ impl Context {
     pub fn archive(&self) -> Result<Vec<u8>> {
         let mut archive = Builder::new(Vec::new());
         let meta = self.meta().to_string();
-        let files = self.files.iter().flat_map(Files::each);
-        let files = files.map(|(name, text)| (format!("{TLS}/{name}"), text));
+        let files = self.files.iter().flat_map(TlsFiles::entries);
+        let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text));
         for (name, text) in [(META.to_owned(), meta.as_str())].into_iter().chain(files) {
             let mut header = Header::new_gnu();
             header.set_size(text.len() as u64);
@@ -92,7 +93,7 @@ impl Context {
 
     /// Reads such a file, for a context called `name`.
     pub fn unpack(name: &str, data: &[u8]) -> Result<Self> {
-        let (mut meta, mut found) = (None, [const { String::new() }; 3]);
+        let (mut meta, mut contents) = (None, [const { String::new() }; 3]);
         for entry in Archive::new(Cursor::new(data)).entries()? {
             let entry = entry.context("it is no exported context")?;
             let path = entry.path()?.into_owned();
@@ -100,18 +101,18 @@ impl Context {
             if !entry.header().entry_type().is_file() {
                 continue;
             }
-            entry.take(FILE_MAX).read_to_string(&mut text)?;
-            let file = path.strip_prefix(TLS).ok().and_then(Path::to_str);
-            match [CA, CERTIFICATE, KEY].iter().position(|known| file == Some(known)) {
-                Some(at) => found[at] = text,
+            entry.take(MAX_FILE_SIZE).read_to_string(&mut text)?;
+            let file = path.strip_prefix(TLS_DIR).ok().and_then(Path::to_str);
+            match [CA, CERTIFICATE, KEY].iter().position(|name| file == Some(name)) {
+                Some(index) => contents[index] = text,
                 None if path == Path::new(META) => meta = Some(serde_json::from_str(&text)?),
                 None => {}
             }
         }
         let Some(meta) = meta else { bail!("it is no exported context: it has no {META}") };
-        let [ca, certificate, key] = found;
+        let [ca, certificate, key] = contents;
         let has_files = !key.is_empty();
-        Ok(Self::of(name, &meta, has_files.then_some(Files { ca, certificate, key })))
+        Ok(Self::from_meta(name, &meta, has_files.then_some(TlsFiles { ca, certificate, key })))
     }
 }
 
@@ -120,23 +121,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_survives_its_file() {
+    fn archive_round_trips() {
         let text = str::to_owned;
-        let files = Files { ca: text("root"), certificate: text("cert"), key: text("key") };
+        let files = TlsFiles { ca: text("root"), certificate: text("cert"), key: text("key") };
         let hosts = vec![text("tcp://m1:2376"), text("tcp://m2:2376")];
         let context =
             Context { name: text("prod"), description: text("ours"), hosts, files: Some(files) };
-        let read = Context::unpack("prod", &context.archive().unwrap()).unwrap();
-        assert!(read == context);
+        let actual = Context::unpack("prod", &context.archive().unwrap()).unwrap();
+        assert!(actual == context);
         assert_eq!(context.meta()["Endpoints"]["docker"]["Host"], "tcp://m1:2376");
-        for wrong in [&b""[..], b"text", &[0; 2048]] {
-            assert!(Context::unpack("x", wrong).is_err());
+        for invalid in [&b""[..], b"text", &[0; 2048]] {
+            assert!(Context::unpack("x", invalid).is_err());
         }
     }
 
     #[test]
-    fn a_context_of_docker_has_one_host() {
+    fn reads_docker_context_with_single_host() {
         let meta = json!({"Name": "a", "Endpoints": {"docker": {"Host": "ssh://root@m1"}}});
-        assert_eq!(Context::of("b", &meta, None).hosts, ["ssh://root@m1"]);
+        assert_eq!(Context::from_meta("b", &meta, None).hosts, ["ssh://root@m1"]);
     }
 }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 
 use super::format::Context;
-use super::store::Contexts;
+use super::store::ContextStore;
 use crate::{input, output};
 
 /// Arguments of `context import`.
@@ -26,9 +26,9 @@ impl ImportFlags {
         if context.hosts.is_empty() {
             bail!("{} names no daemon", self.file);
         }
-        Contexts::open()?.add(&context)?;
+        ContextStore::open()?.add(&context)?;
         output::line(&self.name)?;
-        output::note(format_args!("Successfully imported context \"{}\"", self.name));
+        output::diagnostic(format_args!("Successfully imported context \"{}\"", self.name));
         Ok(())
     }
 }

@@ -5,14 +5,14 @@ use clap::Args;
 use serde_json::json;
 
 use super::format::{CA, CERTIFICATE, KEY};
-use super::store::Contexts;
-use crate::inspect::{self, FormFlags};
+use super::store::ContextStore;
+use crate::inspect::{self, FormatFlags};
 
 /// Flags of `context inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
     /// Contexts; without any, the one that counts
     #[arg(value_name = "CONTEXT")]
     names: Vec<String>,
@@ -21,24 +21,24 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Shows the contexts.
     pub fn run(self) -> Result<()> {
-        let contexts = Contexts::open()?;
-        let names = if self.names.is_empty() { vec![contexts.in_use()?] } else { self.names };
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let store = ContextStore::open()?;
+        let names = if self.names.is_empty() { vec![store.active()?] } else { self.names };
+        let (mut objects, mut errors) = (Vec::new(), Vec::new());
         for name in names {
-            match contexts.get(&name) {
+            match store.get(&name) {
                 Ok(context) => {
-                    let mut shown = context.meta();
+                    let mut object = context.meta();
                     let has_files = context.files.is_some();
-                    shown["TLSMaterial"] = if has_files {
+                    object["TLSMaterial"] = if has_files {
                         json!({ "docker": [CA, CERTIFICATE, KEY] })
                     } else {
                         json!({})
                     };
-                    found.push(shown);
+                    objects.push(object);
                 }
                 Err(error) => errors.push(error),
             }
         }
-        inspect::print(&found, errors, &self.form)
+        inspect::print(&objects, errors, &self.format)
     }
 }

@@ -5,9 +5,9 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::format::Context;
-use super::store::{Contexts, DEFAULT};
+use super::store::{ContextStore, DEFAULT};
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] =
     &[("NAME", "_Name"), ("DESCRIPTION", "Description"), ("ENDPOINT", "DockerEndpoint")];
@@ -22,12 +22,12 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists contexts.
     pub fn run(self) -> Result<()> {
-        let contexts = Contexts::open()?;
-        let current = contexts.in_use()?;
-        let mut all = contexts.all()?;
-        all.push(contexts.get(DEFAULT)?);
-        all.sort_by(|a, b| natural(&a.name, &b.name));
-        let rows = all.iter().map(|context| row(context, &current)).collect();
+        let store = ContextStore::open()?;
+        let current = store.active()?;
+        let mut entries = store.list()?;
+        entries.push(store.get(DEFAULT)?);
+        entries.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+        let rows = entries.iter().map(|context| row(context, &current)).collect();
         Listing { columns: COLUMNS, rows, key: "Name" }.print(&self.list)
     }
 }

@@ -3,8 +3,8 @@
 use anyhow::{Result, anyhow};
 use clap::Args;
 
-use super::store::{Contexts, DEFAULT};
-use crate::failure::join;
+use super::store::{ContextStore, DEFAULT};
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `context rm`.
@@ -21,23 +21,23 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the contexts.
     pub fn run(self) -> Result<()> {
-        let (contexts, mut errors) = (Contexts::open()?, Vec::new());
+        let (store, mut errors) = (ContextStore::open()?, Vec::new());
         for name in self.names {
-            match remove(&contexts, &name, self.force) {
+            match remove(&store, &name, self.force) {
                 Ok(()) => output::line(name)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }
 
-fn remove(contexts: &Contexts, name: &str, force: bool) -> Result<()> {
-    if name != DEFAULT && contexts.current()? == name {
+fn remove(store: &ContextStore, name: &str, force: bool) -> Result<()> {
+    if name != DEFAULT && store.current()? == name {
         if !force {
             return Err(anyhow!("context {name} counts at present: use another one, or --force"));
         }
-        contexts.choose(DEFAULT)?;
+        store.set_current(DEFAULT)?;
     }
-    contexts.remove(name)
+    store.remove(name)
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::store::Contexts;
+use super::store::ContextStore;
 use crate::output;
 
 /// It has no flags.
@@ -13,6 +13,6 @@ pub struct ShowFlags {}
 impl ShowFlags {
     /// Shows the name.
     pub fn run(self) -> Result<()> {
-        Ok(output::line(Contexts::open()?.in_use()?)?)
+        Ok(output::line(ContextStore::open()?.active()?)?)
     }
 }

@@ -6,21 +6,21 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 
-use super::format::{Context, Files, KEY, META};
-use crate::draft::Draft;
-use crate::endpoint::SOCKET;
+use super::format::{Context, KEY, META, TlsFiles};
+use crate::endpoint::DEFAULT_SOCKET;
+use crate::private_file::StagingDir;
 
 /// The context that is always there: the daemon of this host.
 pub const DEFAULT: &str = "default";
 /// Names a context for single commands.
-pub const VARIABLE: &str = "SWARM_CONTEXT";
+pub const CONTEXT_ENV: &str = "SWARM_CONTEXT";
 /// Has the name of the context that counts.
-const CURRENT: &str = "context";
+const CURRENT_FILE: &str = "context";
 
 /// The folder with all of them.
-pub struct Contexts(PathBuf);
+pub struct ContextStore(PathBuf);
 
-impl Contexts {
+impl ContextStore {
     /// Those in `$SWARM_CONFIG`, or else in the user's own folder.
     pub fn open() -> Result<Self> {
         let variable = |name: &str| {
@@ -30,17 +30,17 @@ impl Contexts {
             let home = || Some(variable("HOME")?.join(".config"));
             Some(variable("XDG_CONFIG_HOME").or_else(home)?.join("swarmctl"))
         };
-        let folder = variable("SWARM_CONFIG").or_else(config);
-        folder.map(Self).context("neither SWARM_CONFIG nor HOME says where contexts are kept")
+        let dir = variable("SWARM_CONFIG").or_else(config);
+        dir.map(Self).context("neither SWARM_CONFIG nor HOME says where contexts are kept")
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    fn dir(&self, name: &str) -> PathBuf {
         self.0.join("contexts").join(name)
     }
 
     /// The name of the one that counts.
     pub fn current(&self) -> Result<String> {
-        let path = self.0.join(CURRENT);
+        let path = self.0.join(CURRENT_FILE);
         match fs::read_to_string(&path) {
             Ok(name) => Ok(name.trim().to_owned()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT.to_owned()),
@@ -49,15 +49,15 @@ impl Contexts {
     }
 
     /// The name of the one that this command would use: the environment comes first.
-    pub fn in_use(&self) -> Result<String> {
-        let named = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty());
-        named.map_or_else(|| self.current(), Ok)
+    pub fn active(&self) -> Result<String> {
+        let from_env = std::env::var(CONTEXT_ENV).ok().filter(|name| !name.is_empty());
+        from_env.map_or_else(|| self.current(), Ok)
     }
 
     /// From now on, this one counts.
-    pub fn choose(&self, name: &str) -> Result<()> {
-        let path = self.0.join(CURRENT);
-        let written = if name == DEFAULT {
+    pub fn set_current(&self, name: &str) -> Result<()> {
+        let path = self.0.join(CURRENT_FILE);
+        let result = if name == DEFAULT {
             fs::remove_file(&path).or_else(|error| match error.kind() {
                 ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
@@ -66,15 +66,15 @@ impl Contexts {
             self.get(name)?;
             fs::write(&path, format!("{name}\n"))
         };
-        written.with_context(|| format!("write {}", path.display()))
+        result.with_context(|| format!("write {}", path.display()))
     }
 
     /// All, without the default one.
-    pub fn all(&self) -> Result<Vec<Context>> {
-        let folder = self.0.join("contexts");
-        let entries = match fs::read_dir(&folder) {
+    pub fn list(&self) -> Result<Vec<Context>> {
+        let dir = self.0.join("contexts");
+        let entries = match fs::read_dir(&dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.with_context(|| format!("read {}", folder.display()))?,
+            entries => entries.with_context(|| format!("read {}", dir.display()))?,
         };
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         // Drafts begin with a dot.
@@ -84,40 +84,40 @@ impl Contexts {
     /// The one of this name.
     pub fn get(&self, name: &str) -> Result<Context> {
         if name == DEFAULT {
-            let hosts = vec![format!("unix://{}", SOCKET)];
+            let hosts = vec![format!("unix://{}", DEFAULT_SOCKET)];
             let description = "The daemon of this host".to_owned();
             return Ok(Context { name: DEFAULT.into(), description, hosts, files: None });
         }
-        swarm_api::name::file(name)?;
-        let folder = self.folder(name);
-        let text = match fs::read_to_string(folder.join(META)) {
+        swarm_api::name::validate_file(name)?;
+        let dir = self.dir(name);
+        let text = match fs::read_to_string(dir.join(META)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 bail!("context {name} not found: 'swarmctl context ls' lists them")
             }
-            text => text.with_context(|| format!("read {}", folder.display()))?,
+            text => text.with_context(|| format!("read {}", dir.display()))?,
         };
         let meta = serde_json::from_str(&text);
-        let meta = meta.with_context(|| format!("{}/{META}", folder.display()))?;
-        let files = folder.join(KEY).exists().then(|| Files::read(&folder)).transpose()?;
-        Ok(Context::of(name, &meta, files))
+        let meta = meta.with_context(|| format!("{}/{META}", dir.display()))?;
+        let files = dir.join(KEY).exists().then(|| TlsFiles::read(&dir)).transpose()?;
+        Ok(Context::from_meta(name, &meta, files))
     }
 
     /// Adds a new one.
     pub fn add(&self, context: &Context) -> Result<()> {
         let name = &context.name;
-        swarm_api::name::file(name)?;
-        let folder = self.folder(name);
-        if name == DEFAULT || folder.exists() {
+        swarm_api::name::validate_file(name)?;
+        let dir = self.dir(name);
+        if name == DEFAULT || dir.exists() {
             bail!("context {name} exists already: remove it first, or choose another name");
         }
         let parent = self.0.join("contexts");
         fs::create_dir_all(&parent).with_context(|| format!("make {}", parent.display()))?;
-        let draft = Draft::begin(&folder)?;
-        draft.write(META, &context.meta().to_string())?;
-        for (name, text) in context.files.iter().flat_map(Files::each) {
-            draft.write(name, text)?;
+        let staging = StagingDir::new(&dir)?;
+        staging.write(META, &context.meta().to_string())?;
+        for (name, text) in context.files.iter().flat_map(TlsFiles::entries) {
+            staging.write(name, text)?;
         }
-        draft.finish()
+        staging.finish()
     }
 
     /// Removes one, with its files.
@@ -126,8 +126,8 @@ impl Contexts {
             bail!("context {DEFAULT} cannot be removed: it is the daemon of this host");
         }
         self.get(name)?;
-        let folder = self.folder(name);
-        fs::remove_dir_all(&folder).with_context(|| format!("remove {}", folder.display()))
+        let dir = self.dir(name);
+        fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))
     }
 }
 
@@ -138,27 +138,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_context_counts_and_its_key_is_private() {
+    fn tracks_current_context_and_protects_key() {
         let dir = tempfile::tempdir().unwrap();
-        let contexts = Contexts(dir.path().join("new"));
-        assert_eq!(contexts.current().unwrap(), DEFAULT);
+        let store = ContextStore(dir.path().join("new"));
+        assert_eq!(store.current().unwrap(), DEFAULT);
         let key = "key".to_owned();
-        let files = Files { ca: "ca".into(), certificate: "cert".into(), key };
+        let files = TlsFiles { ca: "ca".into(), certificate: "cert".into(), key };
         let context = Context {
             name: "prod".into(),
             description: String::new(),
             hosts: vec!["tcp://m1:2376".into()],
             files: Some(files),
         };
-        contexts.add(&context).unwrap();
-        assert!(contexts.add(&context).is_err() && contexts.choose("test").is_err());
-        contexts.choose("prod").unwrap();
-        assert_eq!(contexts.current().unwrap(), "prod");
-        assert!(contexts.all().unwrap() == [context]);
-        let key = contexts.folder("prod").join(KEY);
+        store.add(&context).unwrap();
+        assert!(store.add(&context).is_err() && store.set_current("test").is_err());
+        store.set_current("prod").unwrap();
+        assert_eq!(store.current().unwrap(), "prod");
+        assert!(store.list().unwrap() == [context]);
+        let key = store.dir("prod").join(KEY);
         assert_eq!(fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
-        contexts.choose(DEFAULT).unwrap();
-        contexts.remove("prod").unwrap();
-        assert!(contexts.all().unwrap().is_empty() && contexts.get("../x").is_err());
+        store.set_current(DEFAULT).unwrap();
+        store.remove("prod").unwrap();
+        assert!(store.list().unwrap().is_empty() && store.get("../x").is_err());
     }
 }

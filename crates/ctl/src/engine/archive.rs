@@ -13,13 +13,13 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Body, pieces};
-use crate::failure::interrupted;
+use super::{Body, stream_body};
+use crate::error::interrupted;
 
 /// Bytes that are read at a time.
-const PIECE: usize = 512 << 10;
+const CHUNK_SIZE: usize = 512 << 10;
 /// Pieces that are read before the engine takes them.
-const AHEAD: usize = 4;
+const READ_AHEAD: usize = 4;
 
 /// Fails if an archive would be written to a terminal.
 pub fn check_output(file: Option<&Path>) -> Result<()> {
@@ -30,34 +30,37 @@ pub fn check_output(file: Option<&Path>) -> Result<()> {
 }
 
 /// Writes an archive to a file, or to standard output. The file appears under its name only when it is complete.
-pub async fn save(answer: Response<Incoming>, file: Option<&Path>) -> Result<()> {
-    let Some(path) = file else { return copy(answer, &mut tokio::io::stdout()).await };
-    let failed = || format!("cannot write {}", path.display());
+pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<()> {
+    let Some(path) = file else { return copy(response, &mut tokio::io::stdout()).await };
+    let context = || format!("cannot write {}", path.display());
     // Devices and pipes are written as they are.
-    if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-        let mut to = tokio::fs::File::create(path).await.with_context(failed)?;
-        return copy(answer, &mut to).await;
+    if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+        let mut writer = tokio::fs::File::create(path).await.with_context(context)?;
+        return copy(response, &mut writer).await;
     }
-    let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let new = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")));
-    let new = new.with_context(failed)?;
-    let mut to = tokio::fs::File::from_std(new.reopen().with_context(failed)?);
+    let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let temp_file = tempfile::NamedTempFile::new_in(dir.unwrap_or(Path::new(".")));
+    let temp_file = temp_file.with_context(context)?;
+    let mut writer = tokio::fs::File::from_std(temp_file.reopen().with_context(context)?);
     tokio::select! {
-        copied = copy(answer, &mut to) => copied?,
+        copied = copy(response, &mut writer) => copied?,
         // The end of the process would leave the part that has come.
         _ = tokio::signal::ctrl_c() => return Err(interrupted()),
     }
-    new.persist(path).with_context(failed)?;
+    temp_file.persist(path).with_context(context)?;
     Ok(())
 }
 
-async fn copy(answer: Response<Incoming>, to: &mut (dyn AsyncWrite + Unpin + Send)) -> Result<()> {
-    let mut archive = answer.into_body().into_data_stream();
-    while let Some(piece) = archive.next().await {
-        let piece = piece.context("the node has not sent the whole archive");
-        to.write_all(&piece?).await.context("cannot write the archive")?;
+async fn copy(
+    response: Response<Incoming>,
+    writer: &mut (dyn AsyncWrite + Unpin + Send),
+) -> Result<()> {
+    let mut archive = response.into_body().into_data_stream();
+    while let Some(chunk) = archive.next().await {
+        let chunk = chunk.context("the node has not sent the whole archive");
+        writer.write_all(&chunk?).await.context("cannot write the archive")?;
     }
-    to.flush().await.context("cannot write the archive")
+    writer.flush().await.context("cannot write the archive")
 }
 
 /// The content of a file, or of standard input if there is none, as the body of a request. What is received after the request
@@ -73,26 +76,26 @@ pub fn upload(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result
         }
         None => Box::new(io::stdin()),
     };
-    let (sender, content) = mpsc::channel(AHEAD);
-    let (done, outcome) = oneshot::channel();
+    let (sender, receiver) = mpsc::channel(READ_AHEAD);
+    let (result_tx, result_rx) = oneshot::channel();
     // This runs in a thread of its own, because a blocked read of stdin must not delay the end of the process.
     std::thread::spawn(move || {
-        let read = send(&mut source, &sender);
-        if read.is_err() {
+        let result = send(&mut source, &sender);
+        if result.is_err() {
             // Without an error at its end, the engine would take a part for the whole.
             let _ = sender.blocking_send(Err(io::Error::other("the archive cannot be read")));
         }
-        let _ = done.send(read);
+        let _ = result_tx.send(result);
     });
-    Ok((pieces(ReceiverStream::new(content)), outcome))
+    Ok((stream_body(ReceiverStream::new(receiver)), result_rx))
 }
 
 fn send(source: &mut dyn Read, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
     loop {
-        let mut piece = Vec::with_capacity(PIECE);
-        source.take(PIECE as u64).read_to_end(&mut piece)?;
+        let mut chunk = Vec::with_capacity(CHUNK_SIZE);
+        source.take(CHUNK_SIZE as u64).read_to_end(&mut chunk)?;
         // If nobody takes it, the engine has refused the request, and its answer explains why.
-        if piece.is_empty() || sender.blocking_send(Ok(piece.into())).is_err() {
+        if chunk.is_empty() || sender.blocking_send(Ok(chunk.into())).is_err() {
             return Ok(());
         }
     }

@@ -19,23 +19,23 @@ use swarm_dockerfile::Dockerfile;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::context::Context;
+use self::context::BuildContext;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::engine::steps::{Show, follow};
-use crate::engine::{Engine, nothing, path, pieces};
-use crate::registry::Place;
-use crate::{input, output, registry};
+use crate::engine::json_progress::{ProgressOutput, display_progress};
+use crate::engine::{Engine, empty_body, path, stream_body};
+use crate::registry_auth::RegistryRef;
+use crate::{input, output, registry_auth};
 
 /// Standard input in the place of a path.
-const INPUT: &str = "-";
+const STDIN_PATH: &str = "-";
 /// Begin the address of what is built in place of a folder.
-const REMOTE: [&str; 5] = ["git://", "git@", "http://", "https://", "ssh://"];
+const REMOTE_PREFIXES: [&str; 5] = ["git://", "git@", "http://", "https://", "ssh://"];
 /// The file that is built, unless another one is named.
 const DOCKERFILE: &str = "Dockerfile";
 /// Pieces of the archive that wait for the node.
-const AHEAD: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 /// Flags of `build`.
 #[derive(Args, Debug, Default)]
@@ -92,35 +92,35 @@ pub struct BuildFlags {
     pub node: NodeFlag,
     /// Folder to build, or the address of a git repository or an archive; "-" builds a Dockerfile alone, from standard input
     #[arg(value_name = "PATH")]
-    pub folder: PathBuf,
+    pub context_dir: PathBuf,
     /// The Dockerfile, if it came from standard input
     #[arg(skip)]
-    pub typed: Option<String>,
+    pub stdin_dockerfile: Option<String>,
 }
 
 impl BuildFlags {
     /// Builds the image, and pushes it if that is wanted.
     pub async fn run(mut self, client: &Client) -> Result<()> {
-        let mut places = Vec::new();
+        let mut push_refs = Vec::new();
         if self.push {
             for tag in &self.tag {
-                places.push(Place::of(client, tag).await?.0);
+                push_refs.push(RegistryRef::resolve(client, tag).await?.0);
             }
-            if places.is_empty() {
+            if push_refs.is_empty() {
                 bail!("an image needs a name to be pushed: give it one with --tag");
             }
         }
-        let further = places.iter().filter(|place| !self.tag.contains(place));
-        let further: Vec<String> = further.cloned().collect();
-        self.tag.extend(further);
-        let is_input = |path: &Path| path == Path::new(INPUT);
-        if is_input(&self.folder) || self.file.as_deref().is_some_and(is_input) {
-            self.typed = Some(typed().await?);
+        let extra_tags = push_refs.iter().filter(|reference| !self.tag.contains(reference));
+        let extra_tags: Vec<String> = extra_tags.cloned().collect();
+        self.tag.extend(extra_tags);
+        let is_stdin = |path: &Path| path == Path::new(STDIN_PATH);
+        if is_stdin(&self.context_dir) || self.file.as_deref().is_some_and(is_stdin) {
+            self.stdin_dockerfile = Some(read_stdin_dockerfile().await?);
         }
-        let show = if self.quiet { Show::Nowhere } else { Show::Output };
-        let id = self.build(client, show).await?;
-        for place in &places {
-            push(&self.node.engine(client), place, show).await?;
+        let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
+        let id = self.build(client, progress).await?;
+        for reference in &push_refs {
+            push(&self.node.engine(client), reference, progress).await?;
         }
         if self.quiet {
             output::line(&id)?;
@@ -132,11 +132,13 @@ impl BuildFlags {
     }
 
     /// Builds the image, and shows how that goes on. Gives its id, or the digest of the index if it is for several platforms.
-    pub async fn build(&self, client: &Client, show: Show) -> Result<String> {
+    pub async fn build(&self, client: &Client, progress: ProgressOutput) -> Result<String> {
         let platforms = self.platform.split(',').map(str::trim).filter(|text| !text.is_empty());
         match platforms.collect::<Vec<_>>().as_slice() {
-            several @ [_, _, ..] => platforms::build(self, client, several, show).await,
-            _ => self.build_on(&self.node.engine(client), &self.platform, &self.tag, show).await,
+            multiple @ [_, _, ..] => platforms::build(self, client, multiple, progress).await,
+            _ => {
+                self.build_on(&self.node.engine(client), &self.platform, &self.tag, progress).await
+            }
         }
     }
 
@@ -146,20 +148,25 @@ impl BuildFlags {
         engine: &Engine,
         platform: &str,
         tags: &[String],
-        show: Show,
+        progress: ProgressOutput,
     ) -> Result<String> {
-        if let Some(address) = address(&self.folder) {
-            return self.build_remote(engine, address, platform, tags, show).await;
+        if let Some(url) = remote_url(&self.context_dir) {
+            return self.build_remote(engine, url, platform, tags, progress).await;
         }
-        let context = Context::open(&self.folder, self.file.as_deref(), self.typed.as_deref())?;
+        let context = BuildContext::open(
+            &self.context_dir,
+            self.file.as_deref(),
+            self.stdin_dockerfile.as_deref(),
+        )?;
         let request = self.request(self.path(&context.dockerfile_name, "", platform, tags)?)?;
-        let request = request.header("X-Registry-Config", logins(&context.dockerfile).await);
-        let (sender, packed) = mpsc::channel(AHEAD);
-        let packing = tokio::task::spawn_blocking(move || context.pack(sender));
-        let answer = engine.send(request.body(pieces(ReceiverStream::new(packed)))?).await;
+        let request =
+            request.header("X-Registry-Config", registry_config(&context.dockerfile).await);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let pack_task = tokio::task::spawn_blocking(move || context.pack(sender));
+        let response = engine.send(request.body(stream_body(ReceiverStream::new(receiver)))?).await;
         // What could not be read explains all that follows.
-        packing.await?.context("cannot read the folder")?;
-        Ok(id(&follow(answer?, show).await?))
+        pack_task.await?.context("cannot read the folder")?;
+        Ok(image_id(&display_progress(response?, progress).await?))
     }
 
     /// Has a node build what is at an address.
@@ -169,15 +176,15 @@ impl BuildFlags {
         address: &str,
         platform: &str,
         tags: &[String],
-        show: Show,
+        progress: ProgressOutput,
     ) -> Result<String> {
-        if self.typed.is_some() {
+        if self.stdin_dockerfile.is_some() {
             bail!("{address} has a Dockerfile: none is read from standard input");
         }
         let file = self.file.as_deref().unwrap_or(Path::new(DOCKERFILE)).display().to_string();
         let request = self.request(self.path(&file, address, platform, tags)?)?;
-        let answer = engine.send(request.body(nothing())?).await?;
-        Ok(id(&follow(answer, show).await?))
+        let response = engine.send(request.body(empty_body())?).await?;
+        Ok(image_id(&display_progress(response, progress).await?))
     }
 
     fn request(&self, path: String) -> Result<hyper::http::request::Builder> {
@@ -202,7 +209,7 @@ impl BuildFlags {
         let labels = json!(pairs(&self.label, |_| Some(String::new()))).to_string();
         let cache_from = json!(self.cache_from).to_string();
         let flag = |is_set: bool| if is_set { "1" } else { "" };
-        let mut wanted = vec![
+        let mut query = vec![
             ("dockerfile", dockerfile),
             ("remote", remote),
             ("target", &self.target),
@@ -214,32 +221,32 @@ impl BuildFlags {
             ("networkmode", &self.network),
         ];
         if !self.cache_from.is_empty() {
-            wanted.push(("cachefrom", &cache_from));
+            query.push(("cachefrom", &cache_from));
         }
         for tag in tags {
             ImageRef::parse(tag)?;
-            wanted.push(("t", tag));
+            query.push(("t", tag));
         }
-        wanted.extend(self.allow.iter().map(|name| ("allow", name.as_str())));
-        wanted.extend(self.add_host.iter().map(|line| ("extrahosts", line.as_str())));
-        Ok(path(&["build"], &wanted))
+        query.extend(self.allow.iter().map(|name| ("allow", name.as_str())));
+        query.extend(self.add_host.iter().map(|line| ("extrahosts", line.as_str())));
+        Ok(path(&["build"], &query))
     }
 }
 
 /// The address that a folder's path is, if it is one.
-fn address(folder: &Path) -> Option<&str> {
-    let text = folder.to_str()?;
-    REMOTE.iter().any(|begin| text.starts_with(begin)).then_some(text)
+fn remote_url(dir: &Path) -> Option<&str> {
+    let text = dir.to_str()?;
+    REMOTE_PREFIXES.iter().any(|prefix| text.starts_with(prefix)).then_some(text)
 }
 
 /// The id of the image that was built.
-fn id(told: &[Value]) -> String {
-    told.iter().rev().find_map(|told| told["ID"].as_str()).unwrap_or_default().to_owned()
+fn image_id(messages: &[Value]) -> String {
+    messages.iter().rev().find_map(|message| message["ID"].as_str()).unwrap_or_default().to_owned()
 }
 
 /// The Dockerfile on standard input.
-async fn typed() -> Result<String> {
-    match String::from_utf8(input::read(INPUT).await?) {
+async fn read_stdin_dockerfile() -> Result<String> {
+    match String::from_utf8(input::read(STDIN_PATH).await?) {
         Ok(text) if !text.contains('\0') => Ok(text),
         _ => bail!("standard input is no Dockerfile: unpack an archive, and name its folder"),
     }
@@ -247,37 +254,37 @@ async fn typed() -> Result<String> {
 
 /// `NAME=VALUE`, or a name whose value `missing` knows.
 fn pairs(
-    texts: &[String],
-    missing: impl Fn(&str) -> Option<String>,
+    args: &[String],
+    default: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<String, Option<String>> {
     let pair = |text: &String| match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-        None => (text.clone(), missing(text)),
+        None => (text.clone(), default(text)),
     };
-    texts.iter().map(pair).collect()
+    args.iter().map(pair).collect()
 }
 
 /// The user's logins at the registries of the base images.
-async fn logins(dockerfile: &str) -> String {
-    let mut logins = BTreeMap::new();
+async fn registry_config(dockerfile: &str) -> String {
+    let mut auths = BTreeMap::new();
     // The node says what is wrong with the file.
     let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
     for stage in stages {
         let is_stage = stage.base.contains('$') || stage.base == "scratch";
         let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_stage) else { continue };
-        if logins.contains_key(&image.domain) {
+        if auths.contains_key(&image.domain) {
             continue;
         }
-        if let Some(auth) = registry::auth_if_any(&stage.base).await {
-            let login = json!({
+        if let Some(auth) = registry_auth::try_auth_for(&stage.base).await {
+            let credentials = json!({
                 "username": auth.username,
                 "password": auth.password,
                 "identitytoken": auth.identity_token,
             });
-            logins.insert(image.domain, login);
+            auths.insert(image.domain, credentials);
         }
     }
-    URL_SAFE.encode(json!(logins).to_string())
+    URL_SAFE.encode(json!(auths).to_string())
 }
 
 #[cfg(test)]
@@ -285,17 +292,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_have_a_value_or_that_of_the_environment() {
-        let texts = ["A=1=2".to_owned(), "B".to_owned()];
-        let pairs = pairs(&texts, |name| Some(format!("own {name}")));
+    fn bare_names_use_default_value() {
+        let args = ["A=1=2".to_owned(), "B".to_owned()];
+        let pairs = pairs(&args, |name| Some(format!("own {name}")));
         assert_eq!(pairs["A"].as_deref(), Some("1=2"));
         assert_eq!(pairs["B"].as_deref(), Some("own B"));
     }
 
     #[test]
-    fn an_address_takes_the_place_of_a_folder() {
+    fn detects_remote_context_url() {
         let text = "https://git.example/app.git#v1:web";
-        assert_eq!(address(Path::new(text)), Some(text));
-        assert_eq!((address(Path::new(".")), address(Path::new("/http://x"))), (None, None));
+        assert_eq!(remote_url(Path::new(text)), Some(text));
+        assert_eq!((remote_url(Path::new(".")), remote_url(Path::new("/http://x"))), (None, None));
     }
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
-use swarm_docker_json::time::rfc3339;
+use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
 use crate::age::ago;
@@ -23,7 +23,7 @@ const COLUMNS: &[Column] = &[
     ("COMMENT", "Comment"),
 ];
 /// Letters of a command that a table shows.
-const COMMAND: usize = 45;
+const MAX_COMMAND_LEN: usize = 45;
 
 /// Flags of `image history`.
 #[derive(Args, Debug)]
@@ -52,21 +52,23 @@ impl HistoryFlags {
     }
 }
 
-fn row(step: &Value, whole: bool, now: SystemTime) -> Value {
+fn row(step: &Value, no_trunc: bool, now: SystemTime) -> Value {
     let text = |key: &str| step[key].as_str().unwrap_or_default();
     let command = text("CreatedBy");
-    let short = match command.char_indices().nth(COMMAND - 1) {
-        Some((end, _)) if command.chars().count() > COMMAND => format!("{}…", &command[..end]),
+    let short = match command.char_indices().nth(MAX_COMMAND_LEN - 1) {
+        Some((end, _)) if command.chars().count() > MAX_COMMAND_LEN => {
+            format!("{}…", &command[..end])
+        }
         _ => command.to_owned(),
     };
     let id = text("Id");
     let seconds = step["Created"].as_i64().filter(|seconds| *seconds > 0);
     let created = seconds.map(|seconds| Timestamp { seconds, nanos: 0 });
     json!({
-        "ID": if whole { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
+        "ID": if no_trunc { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
         "CreatedSince": created.as_ref().map_or("N/A".into(), |at| ago(Some(at), now)),
         "CreatedAt": rfc3339(created.as_ref()),
-        "CreatedBy": if whole { command } else { &short },
+        "CreatedBy": if no_trunc { command } else { &short },
         "Size": format_decimal(step["Size"].as_u64().unwrap_or(0)),
         "Comment": text("Comment"),
     })
@@ -77,13 +79,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_commands_are_cut_in_the_table_only() {
+    fn truncates_long_commands_unless_no_trunc() {
         let step = json!({"Id": "<missing>", "CreatedBy": "é".repeat(50), "Size": 1500});
-        let shown = row(&step, false, SystemTime::UNIX_EPOCH);
-        assert_eq!(shown["CreatedBy"], format!("{}…", "é".repeat(44)));
-        assert_eq!((&shown["ID"], &shown["Size"]), (&json!("<missing>"), &json!("1.5kB")));
-        assert_eq!(shown["CreatedSince"], "N/A");
-        let whole = row(&step, true, SystemTime::UNIX_EPOCH);
-        assert_eq!(whole["CreatedBy"], "é".repeat(50));
+        let truncated = row(&step, false, SystemTime::UNIX_EPOCH);
+        assert_eq!(truncated["CreatedBy"], format!("{}…", "é".repeat(44)));
+        assert_eq!((&truncated["ID"], &truncated["Size"]), (&json!("<missing>"), &json!("1.5kB")));
+        assert_eq!(truncated["CreatedSince"], "N/A");
+        let full = row(&step, true, SystemTime::UNIX_EPOCH);
+        assert_eq!(full["CreatedBy"], "é".repeat(50));
     }
 }

@@ -11,8 +11,8 @@ use swarm_api::image::ImageRef;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::archive::upload;
+use crate::engine::json_progress::{ProgressOutput, display_progress};
 use crate::engine::path;
-use crate::engine::steps::{Show, follow};
 
 /// Flags of `image import`.
 #[derive(Args, Debug)]
@@ -42,21 +42,21 @@ impl ImportFlags {
         if !self.reference.is_empty() {
             ImageRef::parse(&self.reference)?;
         }
-        let mut wanted = vec![
+        let mut query = vec![
             ("fromSrc", "-"),
             ("repo", self.reference.as_str()),
             ("message", &self.message),
             ("platform", &self.platform),
         ];
-        wanted.extend(self.change.iter().map(|change| ("changes", change.as_str())));
-        let request = Request::post(path(&["images", "create"], &wanted)).header(HOST, "node");
+        query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
+        let request = Request::post(path(&["images", "create"], &query)).header(HOST, "node");
         let request = request.header(CONTENT_TYPE, "application/x-tar");
-        let (body, read) = upload((self.file.as_os_str() != "-").then_some(&self.file))?;
-        let answer = self.node.engine(client).send(request.body(body)?).await;
+        let (body, read_result) = upload((self.file.as_os_str() != "-").then_some(&self.file))?;
+        let response = self.node.engine(client).send(request.body(body)?).await;
         // What could not be read explains all that follows.
-        if let Ok(outcome) = read.await {
-            outcome.context("cannot read the archive")?;
+        if let Ok(result) = read_result.await {
+            result.context("cannot read the archive")?;
         }
-        follow(answer?, Show::Output).await.map(drop)
+        display_progress(response?, ProgressOutput::Stdout).await.map(drop)
     }
 }

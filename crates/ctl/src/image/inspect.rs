@@ -6,13 +6,13 @@ use clap::Args;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
-use crate::inspect::{FormFlags, print};
+use crate::inspect::{FormatFlags, print};
 
 /// Flags of `image inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
     /// Images
@@ -24,13 +24,13 @@ impl InspectFlags {
     /// Shows all there is to say of the images.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut images, mut errors) = (Vec::new(), Vec::new());
         for image in &self.images {
             match engine.get(path(&["images", image, "json"], &[])).await {
-                Ok(image) => found.push(image),
+                Ok(image) => images.push(image),
                 Err(error) => errors.push(error),
             }
         }
-        print(&found, errors, &self.form)
+        print(&images, errors, &self.format)
     }
 }

@@ -10,7 +10,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::archive::upload;
-use crate::engine::steps::{Show, follow};
+use crate::engine::json_progress::{ProgressOutput, display_progress};
 use crate::engine::{Engine, path};
 
 /// Flags of `image load`.
@@ -29,21 +29,21 @@ pub struct LoadFlags {
 impl LoadFlags {
     /// Sends the archive to the node.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let show = if self.quiet { Show::Nowhere } else { Show::Output };
-        load(&self.node.engine(client), self.input.as_deref(), show).await
+        let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
+        load(&self.node.engine(client), self.input.as_deref(), progress).await
     }
 }
 
 /// Sends an archive to a node: a file, or standard input.
-pub async fn load(engine: &Engine, file: Option<&Path>, show: Show) -> Result<()> {
-    let quiet = if show == Show::Nowhere { "1" } else { "0" };
+pub async fn load(engine: &Engine, file: Option<&Path>, progress: ProgressOutput) -> Result<()> {
+    let quiet = if progress == ProgressOutput::Quiet { "1" } else { "0" };
     let request = Request::post(path(&["images", "load"], &[("quiet", quiet)]));
     let request = request.header(HOST, "node").header(CONTENT_TYPE, "application/x-tar");
-    let (body, read) = upload(file)?;
-    let answer = engine.send(request.body(body)?).await;
+    let (body, read_result) = upload(file)?;
+    let response = engine.send(request.body(body)?).await;
     // What could not be read explains all that follows.
-    if let Ok(outcome) = read.await {
-        outcome.context("cannot read the archive")?;
+    if let Ok(result) = read_result.await {
+        result.context("cannot read the archive")?;
     }
-    follow(answer?, show).await.map(drop)
+    display_progress(response?, progress).await.map(drop)
 }

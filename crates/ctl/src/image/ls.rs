@@ -7,13 +7,13 @@ use clap::Args;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use swarm_api::size::format_decimal;
-use swarm_docker_json::time::rfc3339;
+use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
 use crate::age::ago;
 use crate::client::Client;
-use crate::engine::{get_everywhere, path};
-use crate::filter::{Filter, FilterSet, Keys, TRUTH};
+use crate::engine::{get_from_all_nodes, path};
+use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::listing::{Column, ListFlags, Listing};
 
 const REPOSITORY: Column = ("REPOSITORY", "Repository");
@@ -25,15 +25,15 @@ const SIZE: Column = ("SIZE", "Size");
 const NODE: Column = ("NODE", "Node");
 
 const COLUMNS: &[Column] = &[REPOSITORY, TAG, ID, CREATED, SIZE];
-const WITH_DIGESTS: &[Column] = &[REPOSITORY, TAG, DIGEST, ID, CREATED, SIZE];
-const OF_ALL: &[Column] = &[NODE, REPOSITORY, TAG, ID, CREATED, SIZE];
-const OF_ALL_WITH_DIGESTS: &[Column] = &[NODE, REPOSITORY, TAG, DIGEST, ID, CREATED, SIZE];
+const COLUMNS_WITH_DIGEST: &[Column] = &[REPOSITORY, TAG, DIGEST, ID, CREATED, SIZE];
+const CLUSTER_COLUMNS: &[Column] = &[NODE, REPOSITORY, TAG, ID, CREATED, SIZE];
+const CLUSTER_COLUMNS_WITH_DIGEST: &[Column] = &[NODE, REPOSITORY, TAG, DIGEST, ID, CREATED, SIZE];
 
 /// What stands for a name that an image does not have.
 const NONE: &str = "<none>";
-const FILTERS: Keys = Keys(&[
+const FILTERS: FilterKeys = FilterKeys(&[
     ("before", &[]),
-    ("dangling", TRUTH),
+    ("dangling", BOOL_VALUES),
     ("label", &[]),
     ("reference", &[]),
     ("since", &[]),
@@ -78,34 +78,36 @@ impl LsFlags {
             filters["reference"] = json!([repository]);
         }
         let path = path(&["images", "json"], &[("filters", &filters.to_string())]);
-        let found = if self.nodes {
-            get_everywhere(client, &path).await?
+        let responses = if self.nodes {
+            get_from_all_nodes(client, &path).await?
         } else {
             vec![(String::new(), self.node.engine(client).get(path).await?)]
         };
         let mut rows = Vec::new();
-        for (host, images) in found {
+        for (host, images) in responses {
             let mut images = images.as_array().cloned().unwrap_or_default();
             images.sort_by_key(|image| -image["Created"].as_i64().unwrap_or(0));
             let now = SystemTime::now();
-            rows.extend(images.iter().flat_map(|image| rows_of(image, &host, now, self.no_trunc)));
+            rows.extend(
+                images.iter().flat_map(|image| image_rows(image, &host, now, self.no_trunc)),
+            );
         }
         let columns = match (self.nodes, self.digests) {
             (false, false) => COLUMNS,
-            (false, true) => WITH_DIGESTS,
-            (true, false) => OF_ALL,
-            (true, true) => OF_ALL_WITH_DIGESTS,
+            (false, true) => COLUMNS_WITH_DIGEST,
+            (true, false) => CLUSTER_COLUMNS,
+            (true, true) => CLUSTER_COLUMNS_WITH_DIGEST,
         };
         Listing { columns, rows, key: "ID" }.print(&self.list)
     }
 }
 
 /// The fields of an image as the API lists it, once per name. `in_full` is for its id.
-pub fn rows_of(image: &Value, host: &str, now: SystemTime, in_full: bool) -> Vec<Value> {
-    let texts = |key: &str| -> Vec<&str> {
+pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) -> Vec<Value> {
+    let strings = |key: &str| -> Vec<&str> {
         image[key].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
     };
-    let digests = texts("RepoDigests");
+    let digests = strings("RepoDigests");
     let digest_of = |repository: &str| {
         let mut pairs = digests.iter().filter_map(|name| name.split_once('@'));
         pairs.find(|(name, _)| *name == repository).map_or(NONE, |(_, digest)| digest)
@@ -118,14 +120,14 @@ pub fn rows_of(image: &Value, host: &str, now: SystemTime, in_full: bool) -> Vec
             "Repository": repository,
             "Tag": tag,
             "Digest": digest,
-            "ID": if in_full { id } else { short },
+            "ID": if no_trunc { id } else { short },
             "CreatedSince": ago(Some(&created), now),
             "CreatedAt": rfc3339(Some(&created)),
             "Size": format_decimal(image["Size"].as_u64().unwrap_or(0)),
             "Node": host,
         })
     };
-    let names = texts("RepoTags");
+    let names = strings("RepoTags");
     if names.is_empty() {
         let (repository, digest) =
             digests.first().and_then(|name| name.split_once('@')).unwrap_or((NONE, NONE));
@@ -146,19 +148,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_of_an_image_has_a_row() {
+    fn lists_one_row_per_tag() {
         let image = json!({
             "Id": "sha256:0123456789abcdef",
             "RepoTags": ["web:1", "host:5000/web"],
             "RepoDigests": ["web@sha256:ab"],
         });
-        let rows = rows_of(&image, "", SystemTime::UNIX_EPOCH, false);
+        let rows = image_rows(&image, "", SystemTime::UNIX_EPOCH, false);
         assert_eq!((&rows[0]["Repository"], &rows[0]["Tag"]), (&json!("web"), &json!("1")));
         assert_eq!((&rows[0]["Digest"], &rows[1]["Digest"]), (&json!("sha256:ab"), &json!(NONE)));
         assert_eq!(rows[1]["Repository"], "host:5000/web");
         assert_eq!(rows[0]["ID"], "0123456789ab");
-        let nameless = json!({"Id": "sha256:01"});
-        let nameless = rows_of(&nameless, "", SystemTime::UNIX_EPOCH, false);
-        assert_eq!((&nameless[0]["Repository"], &nameless[0]["Tag"]), (&json!(NONE), &json!(NONE)));
+        let dangling = json!({"Id": "sha256:01"});
+        let dangling = image_rows(&dangling, "", SystemTime::UNIX_EPOCH, false);
+        assert_eq!((&dangling[0]["Repository"], &dangling[0]["Tag"]), (&json!(NONE), &json!(NONE)));
     }
 }

@@ -11,8 +11,9 @@ use crate::engine::{Engine, path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, input, output};
 
-const UNNAMED: &str = "This removes all images of the node that have no name and no container";
-const UNUSED: &str = "This removes all images of the node that no container uses";
+const DANGLING_WARNING: &str =
+    "This removes all images of the node that have no name and no container";
+const UNUSED_WARNING: &str = "This removes all images of the node that no container uses";
 
 /// Flags of `image prune`.
 #[derive(Args, Debug)]
@@ -21,7 +22,7 @@ pub struct PruneFlags {
     #[arg(short, long)]
     all: bool,
     /// Only images with this, as until=24h; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::FOR_PRUNE)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
     /// Do not ask first
     #[arg(short, long)]
@@ -34,12 +35,12 @@ impl PruneFlags {
     /// Removes the images.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let question = if self.all { UNUSED } else { UNNAMED };
-        if !self.force && !input::confirmed(question).await? {
+        let warning = if self.all { UNUSED_WARNING } else { DANGLING_WARNING };
+        if !self.force && !input::confirm(warning).await? {
             return Ok(());
         }
-        let freed = prune(&self.node.engine(client), self.all, &filters).await?;
-        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(freed)))?)
+        let reclaimed = prune(&self.node.engine(client), self.all, &filters).await?;
+        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
 }
 
@@ -48,7 +49,7 @@ pub async fn prune(engine: &Engine, all: bool, filters: &FilterSet) -> Result<u6
     let mut filters = filters.json();
     filters["dangling"] = json!([if all { "false" } else { "true" }]);
     let path = path(&["images", "prune"], &[("filters", &filters.to_string())]);
-    let done = engine.post(path, &Value::Null).await?;
-    rm::show(&done["ImagesDeleted"])?;
-    Ok(done["SpaceReclaimed"].as_u64().unwrap_or(0))
+    let response = engine.post(path, &Value::Null).await?;
+    rm::print_removed(&response["ImagesDeleted"])?;
+    Ok(response["SpaceReclaimed"].as_u64().unwrap_or(0))
 }

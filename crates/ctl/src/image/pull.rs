@@ -6,10 +6,10 @@ use swarm_api::RegistryAuth;
 use swarm_api::image::ImageRef;
 
 use super::NodeFlag;
-use super::transfer::pull_as;
+use super::transfer::pull_with_auth;
 use crate::client::Client;
-use crate::engine::steps::Show;
-use crate::{output, registry};
+use crate::engine::json_progress::ProgressOutput;
+use crate::{output, registry_auth};
 
 /// Flags of `image pull`.
 #[derive(Args)]
@@ -46,7 +46,7 @@ impl PullFlags {
         let image = ImageRef::parse(&self.reference)?;
         let reference = image.to_string();
         let auth = if self.username.is_empty() {
-            registry::auth_if_any(&reference).await
+            registry_auth::try_auth_for(&reference).await
         } else {
             Some(RegistryAuth {
                 registry: image.domain,
@@ -55,8 +55,9 @@ impl PullFlags {
                 ..RegistryAuth::default()
             })
         };
-        let show = if self.quiet { Show::Nowhere } else { Show::Output };
-        pull_as(&self.node.engine(client), &reference, &self.platform, auth, show).await?;
+        let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
+        pull_with_auth(&self.node.engine(client), &reference, &self.platform, auth, progress)
+            .await?;
         Ok(output::line(reference)?)
     }
 }

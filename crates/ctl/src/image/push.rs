@@ -7,7 +7,7 @@ use swarm_api::image::ImageRef;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::engine::steps::Show;
+use crate::engine::json_progress::ProgressOutput;
 use crate::output;
 
 /// Flags of `image push`.
@@ -37,8 +37,8 @@ impl PushFlags {
             bail!("--all-tags and the tag of \"{}\" cannot be used together", self.reference);
         }
         let name = if self.all_tags { &self.reference } else { &reference };
-        let show = if self.quiet { Show::Nowhere } else { Show::Output };
-        push(&self.node.engine(client), name, show).await?;
+        let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
+        push(&self.node.engine(client), name, progress).await?;
         if self.quiet { Ok(output::line(name)?) } else { Ok(()) }
     }
 }

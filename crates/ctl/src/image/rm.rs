@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::NodeFlag;
 use crate::client::Client;
-use crate::engine::{is_refused, path, read};
-use crate::failure::join;
+use crate::engine::{has_status, path, read_json};
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `image rm`.
@@ -32,27 +32,27 @@ impl RmFlags {
         let mut errors = Vec::new();
         for image in &self.images {
             let path = path(&["images", image], &[("force", force)]);
-            let removed = async { read(engine.ask(Method::DELETE, path).await?).await };
+            let removed = async { read_json(engine.request(Method::DELETE, path).await?).await };
             match removed.await {
-                Ok(removed) => show(&removed)?,
+                Ok(removed) => print_removed(&removed)?,
                 Err(error) => errors.push(error),
             }
         }
-        if self.force && errors.iter().all(|error| is_refused(error, StatusCode::NOT_FOUND)) {
+        if self.force && errors.iter().all(|error| has_status(error, StatusCode::NOT_FOUND)) {
             // What was to be gone is gone.
-            errors.iter().for_each(|error| output::note(format_args!("error: {error}")));
+            errors.iter().for_each(|error| output::diagnostic(format_args!("error: {error}")));
             return Ok(());
         }
-        join(errors)
+        join_errors(errors)
     }
 }
 
 /// Names what an engine says to have removed.
-pub fn show(removed: &Value) -> Result<()> {
-    for one in removed.as_array().into_iter().flatten() {
-        for what in ["Untagged", "Deleted"] {
-            if let Some(name) = one[what].as_str() {
-                output::line(format_args!("{what}: {name}"))?;
+pub fn print_removed(removed: &Value) -> Result<()> {
+    for entry in removed.as_array().into_iter().flatten() {
+        for action in ["Untagged", "Deleted"] {
+            if let Some(name) = entry[action].as_str() {
+                output::line(format_args!("{action}: {name}"))?;
             }
         }
     }

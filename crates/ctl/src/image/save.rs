@@ -29,7 +29,7 @@ impl SaveFlags {
         archive::check_output(self.output.as_deref())?;
         let names: Vec<_> = self.images.iter().map(|name| ("names", name.as_str())).collect();
         let path = path(&["images", "get"], &names);
-        let images = self.node.engine(client).ask(Method::GET, path).await?;
+        let images = self.node.engine(client).request(Method::GET, path).await?;
         archive::save(images, self.output.as_deref()).await
     }
 }

@@ -30,8 +30,8 @@ impl TagFlags {
 }
 
 /// Gives an image of a node another name.
-pub async fn tag(engine: &Engine, image: &str, new: &str) -> Result<()> {
-    ImageRef::parse(new)?;
-    let path = path(&["images", image, "tag"], &[("repo", new)]);
+pub async fn tag(engine: &Engine, image: &str, target: &str) -> Result<()> {
+    ImageRef::parse(target)?;
+    let path = path(&["images", image, "tag"], &[("repo", target)]);
     engine.post(path, &Value::Null).await.map(drop)
 }

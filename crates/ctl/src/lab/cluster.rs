@@ -11,18 +11,18 @@ use swarm_api::{
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
-use crate::client::{Client, ask, local};
-use crate::cluster::{Role, cluster, token};
+use crate::client::{Client, call, local_response};
+use crate::cluster::{Role, get_cluster, token};
 use crate::output;
 use crate::target::Target;
 
 /// Time for a join, which takes one or two round trips and, for a manager, a snapshot.
-const JOIN_WITHIN: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time from the last join until all nodes are ready.
-const READY_WITHIN: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time after which the user is told for whom the command waits.
-const TELL_AFTER: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(100);
+const REPORT_DELAY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A host that becomes a node.
 pub struct Member {
@@ -37,17 +37,19 @@ pub struct Member {
 }
 
 /// Creates the cluster or adds missing members, and waits until all are ready.
-pub async fn form(members: &[Member]) -> Result<()> {
+pub async fn format(members: &[Member]) -> Result<()> {
     let mut clients = Vec::new();
     for member in members {
-        clients.push(Client::connect(&Target::at(&member.socket)).await?.following(None));
+        clients.push(
+            Client::connect(&Target::from_host(&member.socket)).await?.with_leader_wait(None),
+        );
     }
-    let seed = match serving(&clients).await? {
+    let seed = match find_manager(&clients).await? {
         Some(seed) => seed,
         None => init(members, &clients).await?,
     };
     let seed = clients.get(seed).context("there is no manager")?;
-    let cluster = cluster(seed).await?;
+    let cluster = get_cluster(seed).await?;
     let addr = seed.info().await?.addr;
     let join = |member: &'_ Member| -> Result<JoinRequest> {
         let role = if member.manager { Role::Manager } else { Role::Worker };
@@ -58,39 +60,39 @@ pub async fn form(members: &[Member]) -> Result<()> {
             ..JoinRequest::default()
         })
     };
-    let all = || members.iter().zip(&clients);
+    let pairs = || members.iter().zip(&clients);
     // Managers join one after the other, because each changes the quorum.
-    for (member, client) in all().filter(|(m, _)| m.manager) {
-        join_one(member, client, join(member)?).await?;
+    for (member, client) in pairs().filter(|(m, _)| m.manager) {
+        join_member(member, client, join(member)?).await?;
     }
-    let workers = all().filter(|(m, _)| !m.manager);
+    let workers = pairs().filter(|(m, _)| !m.manager);
     try_join_all(workers.map(|(member, client)| async {
         let request = join(member)?;
-        join_one(member, client, request).await
+        join_member(member, client, request).await
     }))
     .await?;
-    until_ready(seed, members).await
+    wait_until_ready(seed, members).await
 }
 
 /// The first member that already serves a cluster. Members that are starting are waited for.
-async fn serving(clients: &[Client]) -> Result<Option<usize>> {
-    let deadline = Instant::now() + READY_WITHIN;
+async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let mut belongs = false;
+        let mut has_manager = false;
         for (i, client) in clients.iter().enumerate() {
             let info = client.info().await?;
             if info.control_available {
                 return Ok(Some(i));
             }
-            belongs |= info.state() != LocalState::Inactive && info.role() == NodeRole::Manager;
+            has_manager |= info.state() != LocalState::Inactive && info.role() == NodeRole::Manager;
         }
-        if !belongs {
+        if !has_manager {
             return Ok(None);
         }
         if Instant::now() >= deadline {
             bail!("the managers of this lab do not serve their cluster: see 'swarmctl lab ls'");
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -98,55 +100,56 @@ async fn init(members: &[Member], clients: &[Client]) -> Result<usize> {
     let index = members.iter().position(|m| m.manager).context("the lab has no manager")?;
     let (member, client) = (&members[index], &clients[index]);
     let request = InitRequest { advertise_addr: member.address.clone(), ..InitRequest::default() };
-    local(client.node().init(request).await).with_context(|| member.name.clone())?;
-    let deadline = Instant::now() + READY_WITHIN;
+    local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
+    let deadline = Instant::now() + READY_TIMEOUT;
     while !client.info().await?.control_available {
         if Instant::now() >= deadline {
             bail!("{}: the first manager does not serve its cluster", member.name);
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
-    output::note(format_args!("{} made the cluster", member.name));
+    output::diagnostic(format_args!("{} made the cluster", member.name));
     Ok(index)
 }
 
 /// Joins the member unless it has joined already. If the cluster does not answer in time, the machine is busy, and the
 /// member tries again.
-async fn join_one(member: &Member, client: &Client, request: JoinRequest) -> Result<()> {
-    let deadline = Instant::now() + JOIN_WITHIN;
+async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> Result<()> {
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     while client.info().await?.state() == LocalState::Inactive {
         let mut node = client.node();
-        let Ok(answer) = timeout_at(deadline, node.join(request.clone())).await else {
-            bail!("{} did not join within {} s", member.name, JOIN_WITHIN.as_secs());
+        let Ok(result) = timeout_at(deadline, node.join(request.clone())).await else {
+            bail!("{} did not join within {} s", member.name, JOIN_TIMEOUT.as_secs());
         };
-        let is_busy = answer.as_ref().is_err_and(|status| {
-            status.code() == Code::Unavailable || ErrorReason::of(status) == ErrorReason::NoLeader
+        let is_busy = result.as_ref().is_err_and(|status| {
+            status.code() == Code::Unavailable
+                || ErrorReason::from_status(status) == ErrorReason::NoLeader
         });
         if is_busy && Instant::now() < deadline {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
         // One that was let in goes on in the background, and is waited for with the others.
-        if answer.is_err() && client.info().await?.state() != LocalState::Inactive {
-            output::note(format_args!("{} is joining", member.name));
+        if result.is_err() && client.info().await?.state() != LocalState::Inactive {
+            output::diagnostic(format_args!("{} is joining", member.name));
             break;
         }
-        let joined = local(answer).with_context(|| member.name.clone())?;
-        let role = match joined.role() {
+        let response = local_response(result).with_context(|| member.name.clone())?;
+        let role = match response.role() {
             NodeRole::Manager => "manager",
             NodeRole::Worker => "worker",
         };
-        output::note(format_args!("{} joined as a {role}", member.name));
+        output::diagnostic(format_args!("{} joined as a {role}", member.name));
         break;
     }
     Ok(())
 }
 
-async fn until_ready(seed: &Client, members: &[Member]) -> Result<()> {
-    let began = Instant::now();
-    let mut told = false;
+async fn wait_until_ready(seed: &Client, members: &[Member]) -> Result<()> {
+    let start = Instant::now();
+    let mut reported = false;
     loop {
-        let nodes = ask!(seed, list_nodes, ListNodesRequest::default())?.nodes;
+        let nodes = call!(seed, list_nodes, ListNodesRequest::default())?.nodes;
         let missing: Vec<&str> = members
             .iter()
             .filter(|m| !nodes.iter().any(|n| n.hostname() == m.name && is_ready(n, m.manager)))
@@ -155,14 +158,17 @@ async fn until_ready(seed: &Client, members: &[Member]) -> Result<()> {
         if missing.is_empty() {
             return Ok(());
         }
-        if began.elapsed() >= READY_WITHIN {
-            bail!("not ready after {} s: {}", READY_WITHIN.as_secs(), missing.join(", "));
+        if start.elapsed() >= READY_TIMEOUT {
+            bail!("not ready after {} s: {}", READY_TIMEOUT.as_secs(), missing.join(", "));
         }
-        if !told && began.elapsed() >= TELL_AFTER {
-            output::note(format_args!("waiting until they are ready: {}", missing.join(", ")));
-            told = true;
+        if !reported && start.elapsed() >= REPORT_DELAY {
+            output::diagnostic(format_args!(
+                "waiting until they are ready: {}",
+                missing.join(", ")
+            ));
+            reported = true;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

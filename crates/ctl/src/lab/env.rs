@@ -20,7 +20,7 @@ impl EnvFlags {
     /// Prints a command for a shell to evaluate.
     pub async fn run(self) -> Result<()> {
         let node = self.node;
-        let host = self.lab.with(move |lab| Ok(lab.env(&node)?)).await?;
+        let host = self.lab.with_lab(move |lab| Ok(lab.env(&node)?)).await?;
         Ok(output::line(format_args!("export SWARM_HOST={host}"))?)
     }
 }

@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use clap::Args;
 
 use super::NameFlag;
-use crate::failure::Quiet;
+use crate::error::SilentExit;
 
 /// Shells add this to the number of the signal that ended a process.
-const SIGNALLED: i32 = 128;
+const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// Flags of `lab exec`.
 #[derive(Args, Debug)]
@@ -30,17 +30,17 @@ impl ExecFlags {
         let (node, command) = (self.node, self.command);
         let status = self
             .lab
-            .with(move |lab| {
-                let (program, arguments) = command.split_first().context("no command")?;
-                let mut child = lab.command(&node, program)?;
-                let failed = || format!("cannot run {program} on {node}");
-                child.args(arguments).status().with_context(failed)
+            .with_lab(move |lab| {
+                let (executable, arguments) = command.split_first().context("no command")?;
+                let mut child = lab.command(&node, executable)?;
+                let context = || format!("cannot run {executable} on {node}");
+                child.args(arguments).status().with_context(context)
             })
             .await?;
-        let signalled = status.signal().map(|signal| SIGNALLED + signal);
-        match status.code().or(signalled).unwrap_or(1) {
+        let signal_code = status.signal().map(|signal| SIGNAL_EXIT_BASE + signal);
+        match status.code().or(signal_code).unwrap_or(1) {
             0 => Ok(()),
-            code => Err(Quiet(u8::try_from(code).unwrap_or(1)).into()),
+            code => Err(SilentExit(u8::try_from(code).unwrap_or(1)).into()),
         }
     }
 }

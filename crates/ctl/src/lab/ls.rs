@@ -31,20 +31,22 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists the hosts of all labs, or of one.
     pub async fn run(self) -> Result<()> {
-        let one = self.name;
+        let selected = self.name;
         let rows = blocking(move || {
             let labs = Labs::default();
-            let names = match one {
+            let names = match selected {
                 Some(name) => vec![name],
                 None => labs.list()?,
             };
-            let several = names.len() > 1;
+            let has_multiple = names.len() > 1;
             let mut rows = Vec::new();
             for name in names {
                 match labs.open(&name).and_then(|lab| lab.status()) {
                     Ok(hosts) => rows.extend(hosts.iter().map(|host| row(&name, host))),
                     // A broken lab must not hide the others.
-                    Err(error) if several => output::note(format_args!("{name}: {error}")),
+                    Err(error) if has_multiple => {
+                        output::diagnostic(format_args!("{name}: {error}"))
+                    }
                     Err(error) => return Err(error.into()),
                 }
             }

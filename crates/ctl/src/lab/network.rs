@@ -19,7 +19,7 @@ impl CutFlags {
     /// Pulls the cables.
     pub async fn run(self) -> Result<()> {
         let nodes = self.nodes;
-        self.lab.with(move |lab| Ok(nodes.iter().try_for_each(|node| lab.cut(node))?)).await
+        self.lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.cut(node))?)).await
     }
 }
 
@@ -38,7 +38,7 @@ impl HealFlags {
     pub async fn run(self) -> Result<()> {
         let nodes = self.nodes;
         self.lab
-            .with(move |lab| {
+            .with_lab(move |lab| {
                 if nodes.is_empty() {
                     Ok(lab.heal_all()?)
                 } else {
@@ -62,12 +62,12 @@ pub struct PartitionFlags {
 impl PartitionFlags {
     /// Splits the network.
     pub async fn run(self) -> Result<()> {
-        let groups: Vec<Vec<String>> = self.groups.iter().map(|group| names(group)).collect();
-        self.lab.with(move |lab| Ok(lab.partition(&groups)?)).await
+        let groups: Vec<Vec<String>> = self.groups.iter().map(|group| parse_group(group)).collect();
+        self.lab.with_lab(move |lab| Ok(lab.partition(&groups)?)).await
     }
 }
 
-fn names(group: &str) -> Vec<String> {
+fn parse_group(group: &str) -> Vec<String> {
     group.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_a_list_of_hosts() {
-        assert_eq!(names("m1, m2,"), ["m1", "m2"]);
+    fn parses_comma_separated_group() {
+        assert_eq!(parse_group("m1, m2,"), ["m1", "m2"]);
     }
 }

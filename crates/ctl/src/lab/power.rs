@@ -8,7 +8,7 @@ use clap::Args;
 use super::NameFlag;
 
 /// Time for a daemon to answer after its start, which includes reading a large store.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Flags of `lab kill`.
 #[derive(Args, Debug)]
@@ -44,7 +44,7 @@ impl KillFlags {
     /// Sends SIGKILL to the daemons.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
-        lab.with(move |lab| Ok(nodes.iter().try_for_each(|node| lab.kill(node))?)).await
+        lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.kill(node))?)).await
     }
 }
 
@@ -52,7 +52,7 @@ impl StopFlags {
     /// Sends SIGTERM to the daemons and waits until they have ended.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
-        lab.with(move |lab| Ok(nodes.iter().try_for_each(|node| lab.stop(node))?)).await
+        lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.stop(node))?)).await
     }
 }
 
@@ -60,11 +60,11 @@ impl StartFlags {
     /// Starts the daemons and waits until they answer.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
-        lab.with(move |lab| {
+        lab.with_lab(move |lab| {
             for node in &nodes {
                 lab.start(node)?;
             }
-            Ok(nodes.iter().try_for_each(|node| lab.wait_ready(node, READY_WITHIN))?)
+            Ok(nodes.iter().try_for_each(|node| lab.wait_ready(node, READY_TIMEOUT))?)
         })
         .await
     }

@@ -8,11 +8,11 @@ use clap::Args;
 use swarm_lab::{LabOptions, Labs, Role};
 
 use super::cluster::{self, Member};
-use super::{NameFlag, blocking, tell};
+use super::{NameFlag, blocking, print_step};
 use crate::output;
 
 /// Time for a daemon to open its socket: milliseconds, or seconds on a busy machine.
-const DAEMON_READY: Duration = Duration::from_secs(20);
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Flags of `lab up`.
 #[derive(Args, Debug)]
@@ -43,17 +43,17 @@ impl UpFlags {
             name: self.lab.name.clone(),
             managers: self.managers,
             workers: self.workers,
-            swarmd: daemon(self.swarmd.as_deref())?,
+            swarmd: daemon_path(self.swarmd.as_deref())?,
             arguments: Vec::new(),
         };
-        let lab = blocking(move || Ok(Labs::default().create(&options, &tell)?)).await?;
-        let forming = lab.clone();
+        let lab = blocking(move || Ok(Labs::default().create(&options, &print_step)?)).await?;
+        let lock_lab = lab.clone();
         // This lock is held to the end, because two commands must not form the same cluster.
-        let _held = blocking(move || Ok(forming.hold_forming(&tell)?)).await?;
-        let waiting = lab.clone();
+        let _lock = blocking(move || Ok(lock_lab.lock_formation(&print_step)?)).await?;
+        let wait_lab = lab.clone();
         blocking(move || {
-            for host in waiting.nodes() {
-                waiting.wait_ready(&host.name, DAEMON_READY)?;
+            for host in wait_lab.nodes() {
+                wait_lab.wait_ready(&host.name, DAEMON_TIMEOUT)?;
             }
             Ok(())
         })
@@ -68,12 +68,12 @@ impl UpFlags {
                     socket: lab.env(&host.name)?,
                 });
             }
-            cluster::form(&members).await?;
+            cluster::format(&members).await?;
         }
-        self.say_how_to_go_on(lab.name())
+        self.print_next_steps(lab.name())
     }
 
-    fn say_how_to_go_on(&self, lab: &str) -> Result<()> {
+    fn print_next_steps(&self, lab: &str) -> Result<()> {
         let name = if lab == "lab" { String::new() } else { format!(" --name {lab}") };
         let first = if self.managers > 0 { "m1" } else { "w1" };
         let (managers, workers) = (self.managers, self.workers);
@@ -85,8 +85,8 @@ impl UpFlags {
 }
 
 /// The absolute path of the daemon.
-fn daemon(given: Option<&Path>) -> Result<PathBuf> {
-    let path = match given {
+fn daemon_path(explicit: Option<&Path>) -> Result<PathBuf> {
+    let path = match explicit {
         Some(path) => path.to_owned(),
         None => std::env::current_exe()?.with_file_name("swarmd"),
     };

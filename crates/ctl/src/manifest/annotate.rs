@@ -2,9 +2,9 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{JoinImagesRequest, ListedImage};
+use swarm_api::{CreateManifestListRequest, ManifestListEntry};
 
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 
 /// Flags of `manifest annotate`.
 #[derive(Args, Debug)]
@@ -30,11 +30,11 @@ impl AnnotateFlags {
     /// Changes what the list says of the image.
     pub async fn run(self, client: &Client) -> Result<()> {
         let Self { os, arch: architecture, variant, list, image } = self;
-        if [&os, &architecture, &variant].iter().all(|said| said.is_empty()) {
+        if [&os, &architecture, &variant].iter().all(|value| value.is_empty()) {
             bail!("nothing to say of {image}: give --os, --arch or --variant");
         }
-        let images = vec![ListedImage { image, os, architecture, variant }];
-        let request = JoinImagesRequest { name: list, images, amend: true };
-        local(client.images().join_images(request).await).map(drop)
+        let images = vec![ManifestListEntry { image, os, architecture, variant }];
+        let request = CreateManifestListRequest { name: list, images, amend: true };
+        local_response(client.images().create_manifest_list(request).await).map(drop)
     }
 }

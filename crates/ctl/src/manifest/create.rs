@@ -4,11 +4,11 @@ use anyhow::Result;
 use clap::Args;
 use hyper::{Method, StatusCode};
 use swarm_api::image::ImageRef;
-use swarm_api::{JoinImagesRequest, ListedImage};
+use swarm_api::{CreateManifestListRequest, ManifestListEntry};
 
-use crate::client::{Client, local};
-use crate::engine::steps::Show;
-use crate::engine::{Engine, is_refused, path};
+use crate::client::{Client, local_response};
+use crate::engine::json_progress::ProgressOutput;
+use crate::engine::{Engine, has_status, path};
 use crate::{image, output};
 
 /// Flags of `manifest create`.
@@ -28,20 +28,20 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Makes the list.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let engine = Engine::of(client, None);
+        let engine = Engine::new(client, None);
         for image in &self.images {
-            match engine.ask(Method::GET, path(&["images", image, "json"], &[])).await {
-                Err(error) if is_refused(&error, StatusCode::NOT_FOUND) => {
-                    image::pull(&engine, image, "", Show::Messages).await?;
+            match engine.request(Method::GET, path(&["images", image, "json"], &[])).await {
+                Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+                    image::pull(&engine, image, "", ProgressOutput::Stderr).await?;
                 }
-                known => drop(known?),
+                result => drop(result?),
             }
         }
-        let listed = |image| ListedImage { image, ..ListedImage::default() };
-        let images = self.images.into_iter().map(listed).collect();
+        let to_entry = |image| ManifestListEntry { image, ..ManifestListEntry::default() };
+        let images = self.images.into_iter().map(to_entry).collect();
         let name = ImageRef::parse(&self.list)?.to_string();
-        let request = JoinImagesRequest { name: self.list, images, amend: self.amend };
-        local(client.images().join_images(request).await)?;
+        let request = CreateManifestListRequest { name: self.list, images, amend: self.amend };
+        local_response(client.images().create_manifest_list(request).await)?;
         Ok(output::line(format_args!("Created manifest list {name}"))?)
     }
 }

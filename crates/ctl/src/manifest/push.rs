@@ -6,7 +6,7 @@ use hyper::Method;
 use swarm_api::image::ImageRef;
 
 use crate::client::Client;
-use crate::engine::steps::Show;
+use crate::engine::json_progress::ProgressOutput;
 use crate::engine::{Engine, path};
 use crate::image;
 
@@ -24,12 +24,12 @@ pub struct PushFlags {
 impl PushFlags {
     /// Has the node push the list and all of its images.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let engine = Engine::of(client, None);
+        let engine = Engine::new(client, None);
         // The name in full always has a tag.
         let name = ImageRef::parse(&self.list)?.to_string();
-        image::push(&engine, &name, Show::Output).await?;
+        image::push(&engine, &name, ProgressOutput::Stdout).await?;
         if self.purge {
-            engine.ask(Method::DELETE, path(&["images", &self.list], &[])).await?;
+            engine.request(Method::DELETE, path(&["images", &self.list], &[])).await?;
         }
         Ok(())
     }

@@ -7,12 +7,12 @@ use clap::Args;
 use swarm_api::{ConnectTaskRequest, GetTaskRequest, Task};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 
 /// Longest wait. A node needs milliseconds, or longer if the network does not come up.
-const PATIENCE: Duration = Duration::from_secs(40);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(40);
 /// Pause between two checks of the task.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of `network connect`.
 #[derive(Args, Debug)]
@@ -32,34 +32,40 @@ impl ConnectFlags {
     /// Connects the task, and returns when it can use the network.
     pub async fn run(self, client: &Client) -> Result<()> {
         let Self { aliases, network, task } = self;
-        let answer = ask!(client, connect_task, ConnectTaskRequest { network, task, aliases })?;
-        let task = answer.task.context("the task is gone")?;
-        let id = answer.network_id;
-        let is_in = |task: &Task| task.status.as_ref().is_some_and(|s| s.connected.contains(&id));
-        settle(client, &task, is_in).await
+        let response = call!(client, connect_task, ConnectTaskRequest { network, task, aliases })?;
+        let task = response.task.context("the task is gone")?;
+        let id = response.network_id;
+        let is_connected =
+            |task: &Task| task.status.as_ref().is_some_and(|s| s.connected_networks.contains(&id));
+        wait_for_task(client, &task, is_connected).await
     }
 }
 
 /// Waits until `done` accepts the task. Fails if the task ends first.
-pub async fn settle(client: &Client, task: &Task, done: impl Fn(&Task) -> bool) -> Result<()> {
-    let until = Instant::now() + PATIENCE;
+pub async fn wait_for_task(
+    client: &Client,
+    task: &Task,
+    is_done: impl Fn(&Task) -> bool,
+) -> Result<()> {
+    let deadline = Instant::now() + APPLY_TIMEOUT;
     loop {
-        let answer = ask!(client, get_task, GetTaskRequest { task: task.id.clone() })?;
-        let now = answer.task.with_context(|| format!("task {} is gone", task.slot_name()))?;
-        if done(&now) {
+        let response = call!(client, get_task, GetTaskRequest { task: task.id.clone() })?;
+        let current =
+            response.task.with_context(|| format!("task {} is gone", task.slot_name()))?;
+        if is_done(&current) {
             return Ok(());
         }
-        let status = now.status.clone().unwrap_or_default();
-        if now.is_terminal() {
-            bail!("task {} has ended: {}", now.slot_name(), status.message);
+        let status = current.status.clone().unwrap_or_default();
+        if current.is_terminal() {
+            bail!("task {} has ended: {}", current.slot_name(), status.message);
         }
-        if Instant::now() > until {
+        if Instant::now() > deadline {
             bail!(
-                "task {}: its node has not done it within {PATIENCE:?}, and goes on trying: {}",
-                now.slot_name(),
+                "task {}: its node has not done it within {APPLY_TIMEOUT:?}, and goes on trying: {}",
+                current.slot_name(),
                 status.message
             );
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

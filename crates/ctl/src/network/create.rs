@@ -5,13 +5,13 @@ use clap::Args;
 use ipnet::IpNet;
 use swarm_api::{Annotations, CreateNetworkRequest, IpamConfig, NetworkSpec};
 
-use crate::client::{Client, ask};
-use crate::failure::refuse;
+use crate::client::{Client, call};
+use crate::error::reject_unsupported;
 use crate::{labels, output};
 
 const OVERLAY: &str = "overlay";
 /// Explains what replaces Docker's configurations, of which each node has one.
-const NO_CONFIG: &str = "not needed: every node makes a bridge or macvlan network from what \
+const CONFIG_UNSUPPORTED: &str = "not needed: every node makes a bridge or macvlan network from what \
                          'network create' says of it, and no address is given twice";
 
 /// Flags of `network create`.
@@ -71,17 +71,20 @@ pub struct CreateFlags {
 }
 
 impl CreateFlags {
-    fn check(&self) -> Result<()> {
-        refuse("--ipv4=false", self.ipv4 == Some(false))?;
-        for (flag, given) in
+    fn validate(&self) -> Result<()> {
+        reject_unsupported("--ipv4=false", self.ipv4 == Some(false))?;
+        for (flag, is_set) in
             [("--config-only", self.config_only), ("--config-from", self.config_from.is_some())]
         {
-            if given {
-                bail!("{flag}: {NO_CONFIG}");
+            if is_set {
+                bail!("{flag}: {CONFIG_UNSUPPORTED}");
             }
         }
-        refuse("--ipam-driver", self.ipam_driver.as_deref().is_some_and(|d| d != "default"))?;
-        refuse("--ipam-opt", !self.ipam_opt.is_empty())?;
+        reject_unsupported(
+            "--ipam-driver",
+            self.ipam_driver.as_deref().is_some_and(|d| d != "default"),
+        )?;
+        reject_unsupported("--ipam-opt", !self.ipam_opt.is_empty())?;
         if let Some(scope) = self.scope.as_ref().filter(|scope| *scope != "swarm") {
             bail!(
                 "--scope {scope}: services use networks, and those may run on any node: only \
@@ -93,8 +96,8 @@ impl CreateFlags {
 
     /// The spec that the flags describe.
     fn spec(&self) -> Result<NetworkSpec> {
-        self.check()?;
-        swarm_api::name::network(&self.name)?;
+        self.validate()?;
+        swarm_api::name::validate_network(&self.name)?;
         Ok(NetworkSpec {
             annotations: Some(Annotations {
                 name: self.name.clone(),
@@ -116,57 +119,60 @@ impl CreateFlags {
         if extra > 0 && self.subnet.is_empty() {
             bail!("every ip-range or gateway must have a corresponding subnet");
         }
-        let mut plan = Vec::new();
+        let mut subnets = Vec::new();
         for subnet in &self.subnet {
             let net: IpNet =
                 subnet.parse().map_err(|_| anyhow!("subnet \"{subnet}\" is not a CIDR"))?;
-            plan.push((net, IpamConfig { subnet: subnet.clone(), ..IpamConfig::default() }));
+            subnets.push((net, IpamConfig { subnet: subnet.clone(), ..IpamConfig::default() }));
         }
         for range in &self.ip_range {
-            let config = owner(&mut plan, "range", range, within(range))?;
-            once("ranges", &mut config.ip_range, range, &config.subnet)?;
+            let config = find_subnet(&mut subnets, "range", range, parse_net(range))?;
+            set_once("ranges", &mut config.ip_range, range, &config.subnet)?;
         }
         for gateway in &self.gateway {
-            let config = owner(&mut plan, "gateway", gateway, within(gateway))?;
-            once("gateways", &mut config.gateway, gateway, &config.subnet)?;
+            let config = find_subnet(&mut subnets, "gateway", gateway, parse_net(gateway))?;
+            set_once("gateways", &mut config.gateway, gateway, &config.subnet)?;
         }
         for (name, address) in labels::parse(&self.aux_address)? {
-            let config = owner(&mut plan, "aux-address", &address, within(&address))?;
+            let config = find_subnet(&mut subnets, "aux-address", &address, parse_net(&address))?;
             config.reserved.insert(name, address);
         }
-        Ok(plan.into_iter().map(|(_, config)| config).collect())
+        Ok(subnets.into_iter().map(|(_, config)| config).collect())
     }
 
     /// Makes the network and shows its id.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = CreateNetworkRequest { spec: Some(self.spec()?) };
-        let made = ask!(client, create_network, request)?;
-        made.warnings.iter().for_each(|text| output::note(format_args!("warning: {text}")));
-        Ok(output::line(made.network.unwrap_or_default().id)?)
+        let response = call!(client, create_network, request)?;
+        response
+            .warnings
+            .iter()
+            .for_each(|text| output::diagnostic(format_args!("warning: {text}")));
+        Ok(output::line(response.network.unwrap_or_default().id)?)
     }
 }
 
 /// Parses a CIDR or a single address.
-fn within(text: &str) -> Option<IpNet> {
+fn parse_net(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(IpNet::from))
 }
 
-fn owner<'p>(
-    plan: &'p mut [(IpNet, IpamConfig)],
-    what: &str,
+fn find_subnet<'p>(
+    subnets: &'p mut [(IpNet, IpamConfig)],
+    kind: &str,
     text: &str,
     range: Option<IpNet>,
 ) -> Result<&'p mut IpamConfig> {
-    let mut all = plan.iter_mut();
-    let found = all.find(|(net, _)| range.is_some_and(|range| net.contains(&range)));
-    found
+    let mut entries = subnets.iter_mut();
+    let entry = entries.find(|(net, _)| range.is_some_and(|range| net.contains(&range)));
+    entry
         .map(|(_, config)| config)
-        .ok_or_else(|| anyhow!("no matching subnet for {what} \"{text}\""))
+        .ok_or_else(|| anyhow!("no matching subnet for {kind} \"{text}\""))
 }
 
-fn once(what: &str, field: &mut String, value: &str, subnet: &str) -> Result<()> {
+fn set_once(kind: &str, field: &mut String, value: &str, subnet: &str) -> Result<()> {
     if !field.is_empty() {
-        bail!("cannot configure multiple {what} ({field}, {value}) on the same subnet ({subnet})");
+        bail!("cannot configure multiple {kind} ({field}, {value}) on the same subnet ({subnet})");
     }
     value.clone_into(field);
     Ok(())
@@ -184,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_a_spec() {
+    fn converts_flags_to_spec() {
         let spec = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.1.0.1".into()];
@@ -196,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_and_gateways_belong_to_the_subnet_that_contains_them() {
+    fn assigns_ranges_and_gateways_to_subnets() {
         let ipam = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into(), "fd00:1::/64".into(), "10.2.0.0/24".into()];
             f.gateway = vec!["fd00:1::9".into(), "10.1.0.9".into()];
@@ -208,22 +214,22 @@ mod tests {
         assert_eq!(gateways, ["10.1.0.9", "fd00:1::9", ""]);
         assert_eq!(ipam[2].ip_range, "10.2.0.128/25");
         assert_eq!(ipam[0].reserved["router"], "10.1.0.2");
-        let lost = flags(|f| {
+        let unmatched = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.9.0.1".into()];
         });
-        let error = lost.ipam().unwrap_err().to_string();
+        let error = unmatched.ipam().unwrap_err().to_string();
         assert_eq!(error, "no matching subnet for gateway \"10.9.0.1\"");
-        let twice = flags(|f| {
+        let duplicate = flags(|f| {
             f.subnet = vec!["10.1.0.0/24".into()];
             f.gateway = vec!["10.1.0.1".into(), "10.1.0.2".into()];
         });
-        let error = twice.ipam().unwrap_err().to_string();
+        let error = duplicate.ipam().unwrap_err().to_string();
         assert!(error.starts_with("cannot configure multiple gateways (10.1.0.1, 10.1.0.2)"));
     }
 
     #[test]
-    fn what_is_not_built_is_refused_by_name() {
+    fn rejects_unsupported_options() {
         let cases = [
             (flags(|f| f.config_only = true), "--config-only"),
             (flags(|f| f.gateway = vec!["1.1.1.1".into()]), "every ip-range or gateway"),

@@ -4,9 +4,9 @@ use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::{DisconnectTaskRequest, Task};
 
-use super::connect::settle;
-use crate::client::{Client, ask};
-use crate::failure::is_not_found;
+use super::connect::wait_for_task;
+use crate::client::{Client, call};
+use crate::error::is_not_found;
 
 /// Arguments of `network disconnect`.
 #[derive(Args, Debug)]
@@ -26,12 +26,13 @@ impl DisconnectFlags {
     /// Disconnects the task, and returns when it has left the network.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = DisconnectTaskRequest { network: self.network, task: self.task };
-        let answer = match ask!(client, disconnect_task, request) {
+        let response = match call!(client, disconnect_task, request) {
             Err(error) if self.force && is_not_found(&error) => return Ok(()),
-            answer => answer?,
+            response => response?,
         };
-        let task = answer.task.context("the task is gone")?;
-        let is_in = |task: &Task| task.networks.iter().any(|a| a.network_id == answer.network_id);
-        settle(client, &task, |task| task.is_terminal() || !is_in(task)).await
+        let task = response.task.context("the task is gone")?;
+        let is_connected =
+            |task: &Task| task.networks.iter().any(|a| a.network_id == response.network_id);
+        wait_for_task(client, &task, |task| task.is_terminal() || !is_connected(task)).await
     }
 }

@@ -8,15 +8,15 @@ use swarm_api::{
 };
 
 use super::predefined;
-use super::verify::examine;
-use crate::client::{Client, ask};
-use crate::inspect::{self, FormFlags};
+use super::verify::diagnose;
+use crate::client::{Client, call};
+use crate::inspect::{self, FormatFlags};
 
 /// Flags of `network inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
     /// Also show the nodes, services and tasks that are in it
     #[arg(short, long)]
     verbose: bool,
@@ -28,42 +28,42 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Shows the networks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut networks, mut errors) = (Vec::new(), Vec::new());
         for network in self.networks {
             if let Some(predefined) = predefined::find(&network) {
-                found.push(predefined);
+                networks.push(predefined);
                 continue;
             }
-            match ask!(client, get_network, GetNetworkRequest { network: network.clone() }) {
-                Ok(answer) => found.extend(answer.network),
+            match call!(client, get_network, GetNetworkRequest { network: network.clone() }) {
+                Ok(response) => networks.extend(response.network),
                 Err(error) => errors.push(error),
             }
         }
-        let shown = if self.verbose {
-            verbose(client, &found).await?
+        let objects = if self.verbose {
+            verbose(client, &networks).await?
         } else {
-            found.iter().map(swarm_docker_json::network::network).collect()
+            networks.iter().map(swarm_docker_types::network::network).collect()
         };
-        inspect::print(&shown, errors, &self.form)
+        inspect::print(&objects, errors, &self.format)
     }
 }
 
 async fn verbose(client: &Client, networks: &[Network]) -> Result<Vec<Value>> {
-    let nodes = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
-    let services = ask!(client, list_services, ListServicesRequest::default())?.services;
-    let tasks = ask!(client, list_tasks, ListTasksRequest::default())?.tasks;
-    let spanning = networks.iter().filter(|network| network.vni != 0);
-    let named: Vec<String> = spanning.map(|network| network.id.clone()).collect();
-    let examined =
-        if named.is_empty() { Vec::new() } else { examine(client, named, false).await?.examined };
-    let members = swarm_docker_json::network::Members {
+    let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+    let services = call!(client, list_services, ListServicesRequest::default())?.services;
+    let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;
+    let overlays = networks.iter().filter(|network| network.vni != 0);
+    let ids: Vec<String> = overlays.map(|network| network.id.clone()).collect();
+    let diagnoses =
+        if ids.is_empty() { Vec::new() } else { diagnose(client, ids, false).await?.diagnoses };
+    let members = swarm_docker_types::network::Members {
         nodes: &nodes,
         services: &services,
         tasks: &tasks,
-        examined: &examined,
+        diagnoses: &diagnoses,
     };
     Ok(networks
         .iter()
-        .map(|network| swarm_docker_json::network::verbose(network, &members))
+        .map(|network| swarm_docker_types::network::verbose(network, &members))
         .collect())
 }

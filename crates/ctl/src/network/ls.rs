@@ -6,19 +6,19 @@ use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::{ListNetworksRequest, Network};
 
-use super::{predefined, users};
-use crate::client::{Client, ask};
-use crate::filter::{Filter, FilterSet, Keys, TRUTH};
+use super::{in_use, predefined};
+use crate::client::{Client, call};
+use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
-use swarm_docker_json::time::rfc3339;
+use crate::natural_sort::natural_cmp;
+use swarm_docker_types::time::rfc3339;
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];
 
-const FILTERS: Keys = Keys(&[
-    ("dangling", TRUTH),
+const FILTERS: FilterKeys = FilterKeys(&[
+    ("dangling", BOOL_VALUES),
     ("driver", &[]),
     ("id", &[]),
     ("label", &[]),
@@ -44,15 +44,15 @@ impl LsFlags {
     /// Lists networks.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let mut networks = ask!(client, list_networks, ListNetworksRequest::default())?.networks;
+        let mut networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         networks.extend(predefined::all());
         if !filters.values("dangling").is_empty() {
-            let used = users::used(client).await?;
-            let dangles = |n: &Network| !is_builtin(n) && !used.contains(&n.id);
-            networks.retain(|n| filters.allows("dangling", |v| is_true(v) == dangles(n)));
+            let used = in_use::network_ids(client).await?;
+            let is_dangling = |n: &Network| !is_builtin(n) && !used.contains(&n.id);
+            networks.retain(|n| filters.allows("dangling", |v| is_true(v) == is_dangling(n)));
         }
-        networks.retain(|network| keeps(network, &filters));
-        networks.sort_by(|a, b| natural(a.name(), b.name()));
+        networks.retain(|network| matches_filters(network, &filters));
+        networks.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let rows = networks.iter().map(|network| row(network, self.no_trunc)).collect();
         Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
     }
@@ -66,7 +66,7 @@ fn is_builtin(network: &Network) -> bool {
     network.is_ingress() || network.scope() == "local"
 }
 
-fn keeps(network: &Network, filters: &FilterSet) -> bool {
+fn matches_filters(network: &Network, filters: &FilterSet) -> bool {
     let driver = network.spec.as_ref().map_or("", |s| &s.driver);
     filters.matches("id", &network.id)
         && filters.matches("name", network.name())
@@ -76,18 +76,18 @@ fn keeps(network: &Network, filters: &FilterSet) -> bool {
         && filters.labels_match("label", network.labels())
 }
 
-fn row(network: &Network, whole: bool) -> Value {
+fn row(network: &Network, no_trunc: bool) -> Value {
     let spec = network.spec.clone().unwrap_or_default();
     let id = network.id.as_str();
     json!({
-        "ID": if whole { id } else { swarm_api::id::short(id) },
+        "ID": if no_trunc { id } else { swarm_api::id::short(id) },
         "Name": network.name(),
         "Driver": spec.driver,
         "Scope": network.scope(),
         "IPv4": true,
         "IPv6": spec.ipv6,
         "Internal": spec.internal,
-        "Labels": labels::joined(network.labels()),
+        "Labels": labels::join(network.labels()),
         "_Labels": network.labels(),
         "CreatedAt": rfc3339(network.meta.as_ref().and_then(|m| m.created_at.as_ref())),
     })

@@ -8,12 +8,12 @@ use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{ListNetworksRequest, Network, RemoveNetworkRequest};
 
-use super::users;
+use super::in_use;
 use crate::age::parse_since;
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::filter::{Filter, FilterSet};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 use crate::{filter, input, output};
 
 /// Flags of `network prune`.
@@ -23,7 +23,7 @@ pub struct PruneFlags {
     #[arg(short, long)]
     force: bool,
     /// Only networks with this; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::FOR_PRUNE)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
 }
 
@@ -35,18 +35,18 @@ impl PruneFlags {
             Some(text) => Some(to_nanos(&parse_since(text, SystemTime::now())?)),
             None => None,
         };
-        let question = "WARNING! This will remove all networks not used by at least one service";
-        if !self.force && !input::confirmed(question).await? {
+        let warning = "WARNING! This will remove all networks not used by at least one service";
+        if !self.force && !input::confirm(warning).await? {
             return Ok(());
         }
-        let mut networks = ask!(client, list_networks, ListNetworksRequest::default())?.networks;
-        let used = users::used(client).await?;
-        networks.retain(|n| !used.contains(&n.id) && goes(n, &filters, until));
-        networks.sort_by(|a, b| natural(a.name(), b.name()));
+        let mut networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
+        let used = in_use::network_ids(client).await?;
+        networks.retain(|n| !used.contains(&n.id) && should_prune(n, &filters, until));
+        networks.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let (mut removed, mut errors) = (Vec::new(), Vec::new());
         for network in networks {
             let request = RemoveNetworkRequest { network: network.id.clone() };
-            match ask!(client, remove_network, request) {
+            match call!(client, remove_network, request) {
                 Ok(_) => removed.push(network.name().to_owned()),
                 Err(error) => errors.push(error),
             }
@@ -54,17 +54,17 @@ impl PruneFlags {
         if !removed.is_empty() {
             output::line(format_args!("Deleted Networks:\n{}", removed.join("\n")))?;
         }
-        join(errors)
+        join_errors(errors)
     }
 }
 
-fn goes(network: &Network, filters: &FilterSet, until: Option<i64>) -> bool {
-    let made = network.meta.as_ref().and_then(|m| m.created_at.as_ref()).map(to_nanos);
+fn should_prune(network: &Network, filters: &FilterSet, until: Option<i64>) -> bool {
+    let created = network.meta.as_ref().and_then(|m| m.created_at.as_ref()).map(to_nanos);
     let ingress = network.spec.as_ref().is_some_and(|s| s.ingress);
-    let kept =
+    let excluded =
         !filters.values("label!").is_empty() && filters.labels_match("label!", network.labels());
-    let old = until.is_none_or(|until| made.is_some_and(|made| made < until));
-    !ingress && !kept && old && filters.labels_match("label", network.labels())
+    let old = until.is_none_or(|until| created.is_some_and(|created| created < until));
+    !ingress && !excluded && old && filters.labels_match("label", network.labels())
 }
 
 #[cfg(test)]
@@ -83,14 +83,14 @@ mod tests {
     }
 
     #[test]
-    fn the_ingress_network_and_what_is_filtered_stay() {
+    fn skips_ingress_and_filtered_networks() {
         let filters = crate::filter::tests::set;
-        assert!(goes(&network("a", false), &filters(&[]), None));
-        assert!(!goes(&network("a", true), &filters(&[]), None));
-        assert!(!goes(&network("a", false), &filters(&["label!=a"]), None));
-        assert!(goes(&network("a", false), &filters(&["label!=b", "label=a=1"]), None));
-        assert!(!goes(&network("a", false), &filters(&["label=b"]), None));
-        assert!(!goes(&network("a", false), &filters(&[]), Some(1000)));
-        assert!(goes(&network("a", false), &filters(&[]), Some(1001)));
+        assert!(should_prune(&network("a", false), &filters(&[]), None));
+        assert!(!should_prune(&network("a", true), &filters(&[]), None));
+        assert!(!should_prune(&network("a", false), &filters(&["label!=a"]), None));
+        assert!(should_prune(&network("a", false), &filters(&["label!=b", "label=a=1"]), None));
+        assert!(!should_prune(&network("a", false), &filters(&["label=b"]), None));
+        assert!(!should_prune(&network("a", false), &filters(&[]), Some(1000)));
+        assert!(should_prune(&network("a", false), &filters(&[]), Some(1001)));
     }
 }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::{GetNetworkRequest, RemoveNetworkRequest};
 
-use crate::client::{Client, ask};
-use crate::failure::{is_not_found, join};
+use crate::client::{Client, call};
+use crate::error::{is_not_found, join_errors};
 use crate::{input, output};
 
 /// Arguments of `network rm`.
@@ -24,27 +24,27 @@ impl RmFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for network in self.networks {
-            if !self.force && carries_published_ports(client, &network).await {
-                let question = "removing the ingress network unpublishes all ports of services: be \
+            if !self.force && is_ingress(client, &network).await {
+                let warning = "removing the ingress network unpublishes all ports of services: be \
                                 sure that no node needs it";
-                if !input::confirmed(question).await? {
+                if !input::confirm(warning).await? {
                     continue;
                 }
             }
-            match ask!(client, remove_network, RemoveNetworkRequest { network: network.clone() }) {
+            match call!(client, remove_network, RemoveNetworkRequest { network: network.clone() }) {
                 Ok(_) => output::line(network)?,
                 Err(error) if self.force && is_not_found(&error) => {}
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }
 
 /// Whether it is the ingress network. If it cannot be read, the removal reports the error.
-async fn carries_published_ports(client: &Client, network: &str) -> bool {
+async fn is_ingress(client: &Client, network: &str) -> bool {
     let request = GetNetworkRequest { network: network.to_owned() };
-    let answer = ask!(client, get_network, request);
-    let spec = answer.ok().and_then(|answer| answer.network).and_then(|network| network.spec);
+    let response = call!(client, get_network, request);
+    let spec = response.ok().and_then(|response| response.network).and_then(|network| network.spec);
     spec.is_some_and(|spec| spec.ingress)
 }

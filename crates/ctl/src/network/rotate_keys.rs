@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::UpdateClusterRequest;
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::output;
 
 /// Flags of `network rotate-keys`.
@@ -16,7 +16,7 @@ impl RotateKeysFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let request =
             UpdateClusterRequest { rotate_tunnel_secret: true, ..UpdateClusterRequest::default() };
-        ask!(client, update_cluster, request)?;
+        call!(client, update_cluster, request)?;
         Ok(output::line(
             "Every node makes itself a new key for encrypted networks; connections go on.",
         )?)

@@ -5,7 +5,7 @@ use clap::Args;
 use ipnet::{IpNet, Ipv4Net};
 use swarm_api::{GetNetworkRequest, IpamConfig, Network, NetworkSpec, UpdateNetworkRequest};
 
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::retry::Retry;
 use crate::{labels, output};
 
@@ -30,13 +30,13 @@ pub struct UpdateFlags {
 }
 
 impl UpdateFlags {
-    fn changes_something(&self) -> bool {
-        let texts = self.label_add.len() + self.label_rm.len();
-        texts + self.subnet.len() + self.add_subnet.len() > 0
+    fn has_changes(&self) -> bool {
+        let labels = self.label_add.len() + self.label_rm.len();
+        labels + self.subnet.len() + self.add_subnet.len() > 0
     }
 
     /// The new spec.
-    fn edit(&self, network: &Network) -> Result<NetworkSpec> {
+    fn updated_spec(&self, network: &Network) -> Result<NetworkSpec> {
         let mut spec = network.spec.clone().context("the network has no spec")?;
         let annotations = spec.annotations.get_or_insert_default();
         for key in &self.label_rm {
@@ -48,71 +48,76 @@ impl UpdateFlags {
         if self.subnet.is_empty() && self.add_subnet.is_empty() {
             return Ok(spec);
         }
-        spec.ipam = as_allocated(network, spec.ipam);
-        for wanted in &self.subnet {
-            grow(&mut spec.ipam, *wanted)?;
+        spec.ipam = current_ipam(network, spec.ipam);
+        for subnet in &self.subnet {
+            expand_subnet(&mut spec.ipam, *subnet)?;
         }
-        let more = self
+        let extra = self
             .add_subnet
             .iter()
             .map(|subnet| IpamConfig { subnet: subnet.to_string(), ..IpamConfig::default() });
-        spec.ipam.extend(more);
+        spec.ipam.extend(extra);
         Ok(spec)
     }
 
     /// Changes the network.
     pub async fn run(self, client: &Client) -> Result<()> {
-        if !self.changes_something() {
+        if !self.has_changes() {
             bail!(
                 "nothing to update: give at least one flag (see 'swarmctl network update --help')"
             );
         }
-        let mut retry = Retry::begin();
-        let answer = loop {
+        let mut retry = Retry::new();
+        let response = loop {
             let request = GetNetworkRequest { network: self.network.clone() };
-            let network = ask!(client, get_network, request)?.network.unwrap_or_default();
+            let network = call!(client, get_network, request)?.network.unwrap_or_default();
             let request = UpdateNetworkRequest {
                 network_id: network.id.clone(),
                 version: network.meta.as_ref().and_then(|m| m.version),
-                spec: Some(self.edit(&network)?),
+                spec: Some(self.updated_spec(&network)?),
             };
-            match ask!(client, update_network, request) {
-                Ok(answer) => break answer,
-                Err(error) => retry.next(error, format_args!("network {}", self.network)).await?,
+            match call!(client, update_network, request) {
+                Ok(response) => break response,
+                Err(error) => {
+                    retry.backoff(error, format_args!("network {}", self.network)).await?
+                }
             }
         };
-        answer.warnings.iter().for_each(|text| output::note(format_args!("warning: {text}")));
+        response
+            .warnings
+            .iter()
+            .for_each(|text| output::diagnostic(format_args!("warning: {text}")));
         Ok(output::line(self.network)?)
     }
 }
 
 /// The present IPAM settings. A network whose subnets were chosen by the cluster keeps them.
-fn as_allocated(network: &Network, asked: Vec<IpamConfig>) -> Vec<IpamConfig> {
-    if !network.asked_subnets().is_empty() || network.subnet.is_empty() {
-        return asked;
+fn current_ipam(network: &Network, configured: Vec<IpamConfig>) -> Vec<IpamConfig> {
+    if !network.configured_subnets().is_empty() || network.subnet.is_empty() {
+        return configured;
     }
     let (subnet, gateway) = (network.subnet.clone(), network.gateway.clone());
     let first = IpamConfig { subnet, gateway, ..IpamConfig::default() };
-    let more = network.more_subnets.iter().cloned();
-    let more = more.map(|subnet| IpamConfig { subnet, ..IpamConfig::default() });
-    std::iter::once(first).chain(more).chain(asked).collect()
+    let extra = network.extra_subnets.iter().cloned();
+    let extra = extra.map(|subnet| IpamConfig { subnet, ..IpamConfig::default() });
+    std::iter::once(first).chain(extra).chain(configured).collect()
 }
 
 /// Replaces the subnet that `wanted` contains.
-fn grow(ipam: &mut [IpamConfig], wanted: Ipv4Net) -> Result<()> {
-    let inside = |config: &&mut IpamConfig| {
-        config.subnet.parse::<Ipv4Net>().is_ok_and(|subnet| wanted.contains(&subnet))
+fn expand_subnet(ipam: &mut [IpamConfig], larger: Ipv4Net) -> Result<()> {
+    let is_contained = |config: &&mut IpamConfig| {
+        config.subnet.parse::<Ipv4Net>().is_ok_and(|subnet| larger.contains(&subnet))
     };
-    if let Some(config) = ipam.iter_mut().find(inside) {
-        config.subnet = wanted.to_string();
+    if let Some(config) = ipam.iter_mut().find(is_contained) {
+        config.subnet = larger.to_string();
         return Ok(());
     }
-    let have: Vec<&str> = ipam.iter().map(|c| c.subnet.as_str()).collect();
-    let have = have.iter().filter(|text| matches!(text.parse(), Ok(IpNet::V4(_))));
+    let existing: Vec<&str> = ipam.iter().map(|c| c.subnet.as_str()).collect();
+    let existing = existing.iter().filter(|text| matches!(text.parse(), Ok(IpNet::V4(_))));
     bail!(
-        "subnet {wanted} contains none of the network's subnets ({}): to have it as well, use \
+        "subnet {larger} contains none of the network's subnets ({}): to have it as well, use \
          --add-subnet",
-        have.copied().collect::<Vec<_>>().join(", ")
+        existing.copied().collect::<Vec<_>>().join(", ")
     )
 }
 
@@ -130,41 +135,41 @@ mod tests {
     }
 
     fn subnets(flags: &UpdateFlags) -> Vec<String> {
-        let spec = flags.edit(&network()).unwrap();
+        let spec = flags.updated_spec(&network()).unwrap();
         spec.ipam.into_iter().map(|c| c.subnet).collect()
     }
 
     #[test]
-    fn a_network_whose_subnet_was_chosen_keeps_it_when_it_grows() {
-        let more = UpdateFlags {
+    fn expansion_preserves_allocated_subnet() {
+        let extra = UpdateFlags {
             add_subnet: vec!["10.200.0.0/16".parse().unwrap()],
             ..UpdateFlags::default()
         };
-        assert_eq!(subnets(&more), ["10.0.16.0/20", "10.200.0.0/16"]);
+        assert_eq!(subnets(&extra), ["10.0.16.0/20", "10.200.0.0/16"]);
         let larger =
             UpdateFlags { subnet: vec!["10.0.0.0/16".parse().unwrap()], ..UpdateFlags::default() };
         assert_eq!(subnets(&larger), ["10.0.0.0/16"]);
-        let spec = larger.edit(&network()).unwrap();
+        let spec = larger.updated_spec(&network()).unwrap();
         assert_eq!(spec.ipam[0].gateway, "10.0.16.1");
     }
 
     #[test]
-    fn a_network_that_has_grown_by_itself_keeps_all_its_subnets() {
-        let grown = Network { more_subnets: vec!["10.0.32.0/20".into()], ..network() };
+    fn preserves_automatically_added_subnets() {
+        let grown = Network { extra_subnets: vec!["10.0.32.0/20".into()], ..network() };
         let flags = UpdateFlags {
             add_subnet: vec!["10.200.0.0/16".parse().unwrap()],
             ..UpdateFlags::default()
         };
-        let spec = flags.edit(&grown).unwrap();
+        let spec = flags.updated_spec(&grown).unwrap();
         let subnets: Vec<&str> = spec.ipam.iter().map(|config| config.subnet.as_str()).collect();
         assert_eq!(subnets, ["10.0.16.0/20", "10.0.32.0/20", "10.200.0.0/16"]);
     }
 
     #[test]
-    fn a_subnet_that_contains_none_of_the_network_s_is_refused_with_the_way_to_add_it() {
+    fn rejects_unrelated_subnet_with_hint() {
         let flags =
             UpdateFlags { subnet: vec!["10.9.0.0/16".parse().unwrap()], ..UpdateFlags::default() };
-        let error = flags.edit(&network()).unwrap_err().to_string();
+        let error = flags.updated_spec(&network()).unwrap_err().to_string();
         assert!(error.contains("10.0.16.0/20") && error.contains("--add-subnet"), "{error}");
     }
 }

@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::time::to_std;
 use swarm_api::{
-    ExamineNetworksRequest, ExamineNetworksResponse, ExaminedNetwork, ListNetworksRequest,
-    ListNodesRequest, Network, NetworkFindings, NetworkWay, Node,
+    DiagnoseNetworksRequest, DiagnoseNetworksResponse, ListNetworksRequest, ListNodesRequest,
+    Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath,
 };
 
-use crate::client::{Client, ask, local};
-use crate::failure::join;
+use crate::client::{Client, call, local_response};
+use crate::error::join_errors;
 use crate::listing::{Column, Listing, TableFlags};
-use crate::output::note;
+use crate::output::diagnostic;
 
 const COLUMNS: &[Column] = &[
     ("NETWORK", "Network"),
@@ -41,33 +41,33 @@ pub struct VerifyFlags {
 impl VerifyFlags {
     /// Shows the results, and fails with everything that is wrong.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let found = examine(client, self.networks, true).await?;
-        let names = Names::ask(client).await?;
-        let (mut rows, mut wrong) = (Vec::new(), Vec::new());
-        for examined in &found.examined {
-            judge(examined, &names, &mut rows, &mut wrong);
+        let response = diagnose(client, self.networks, true).await?;
+        let names = Names::fetch(client).await?;
+        let (mut rows, mut errors) = (Vec::new(), Vec::new());
+        for diagnosis in &response.diagnoses {
+            evaluate(diagnosis, &names, &mut rows, &mut errors);
         }
-        if rows.is_empty() && wrong.is_empty() {
-            note("nothing to verify: no network asked for has tasks on two nodes or more");
+        if rows.is_empty() && errors.is_empty() {
+            diagnostic("nothing to verify: no network asked for has tasks on two nodes or more");
         }
         // Nodes answer in the order of their ids, but users look for names.
-        let place = |row: &Value| ["Network", "From", "To"].map(|key| row[key].to_string());
-        rows.sort_by_cached_key(place);
+        let sort_key = |row: &Value| ["Network", "From", "To"].map(|key| row[key].to_string());
+        rows.sort_by_cached_key(sort_key);
         Listing { columns: COLUMNS, rows, key: "Network" }.print(&self.table.into())?;
-        join(wrong)
+        join_errors(errors)
     }
 }
 
 /// The results of the networks' nodes: new ones, or the last known.
-pub async fn examine(
+pub async fn diagnose(
     client: &Client,
     networks: Vec<String>,
-    fresh: bool,
-) -> Result<ExamineNetworksResponse> {
-    let request = ExamineNetworksRequest { networks, fresh };
-    match client.examination().examine_networks(request).await {
+    refresh: bool,
+) -> Result<DiagnoseNetworksResponse> {
+    let request = DiagnoseNetworksRequest { networks, refresh };
+    match client.diagnostics().diagnose_networks(request).await {
         Err(status) => Err(client.explain(status).await),
-        answer => local(answer),
+        response => local_response(response),
     }
 }
 
@@ -78,9 +78,9 @@ struct Names {
 }
 
 impl Names {
-    async fn ask(client: &Client) -> Result<Self> {
-        let networks = ask!(client, list_networks, ListNetworksRequest::default())?.networks;
-        let nodes = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
+    async fn fetch(client: &Client) -> Result<Self> {
+        let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
+        let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         let host = |node: &Node| (node.id.clone(), node.hostname().to_owned());
         Ok(Self {
             networks: networks.into_iter().map(|network| (network.id.clone(), network)).collect(),
@@ -94,41 +94,46 @@ impl Names {
 }
 
 /// Adds the rows of one node's results, and its problems.
-fn judge(examined: &ExaminedNetwork, names: &Names, rows: &mut Vec<Value>, wrong: &mut Vec<Error>) {
-    let network = names.networks.get(&examined.network_id);
-    let name = network.map_or(examined.network_id.as_str(), Network::name);
+fn evaluate(
+    diagnosis: &NetworkDiagnosis,
+    names: &Names,
+    rows: &mut Vec<Value>,
+    errors: &mut Vec<Error>,
+) {
+    let network = names.networks.get(&diagnosis.network_id);
+    let name = network.map_or(diagnosis.network_id.as_str(), Network::name);
     let encrypted = network.is_none_or(Network::is_encrypted);
-    let from = names.host(&examined.node_id);
-    let Some(findings) = &examined.findings else {
-        return wrong.push(anyhow!("network {name}: {from} has tried nothing: {}", examined.error));
+    let from = names.host(&diagnosis.node_id);
+    let Some(probe) = &diagnosis.probe_result else {
+        return errors
+            .push(anyhow!("network {name}: {from} has tried nothing: {}", diagnosis.error));
     };
-    for way in &findings.ways {
-        let to = names.host(&way.node_id);
-        rows.push(row(name, (from, to), findings, way));
-        let broken = faults(encrypted, findings, way);
-        wrong.extend(broken.iter().map(|why| anyhow!("network {name}: from {from} to {to} {why}")));
+    for path in &probe.paths {
+        let to = names.host(&path.node_id);
+        rows.push(row(name, (from, to), probe, path));
+        let violations = faults(encrypted, probe, path);
+        errors.extend(
+            violations
+                .iter()
+                .map(|violation| anyhow!("network {name}: from {from} to {to} {violation}")),
+        );
     }
 }
 
-fn row(
-    name: &str,
-    (from, to): (&str, &str),
-    findings: &NetworkFindings,
-    way: &NetworkWay,
-) -> Value {
-    let canary = match way.exchange.as_ref().map(to_std) {
+fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &PeerPath) -> Value {
+    let canary = match path.rtt.as_ref().map(to_std) {
         Some(time) => format!("arrived in {}", millis(time)),
         None => "lost".to_owned(),
     };
-    let wire = match findings.readable {
-        _ if way.exchange.is_none() => "-",
+    let wire = match probe.plaintext_packets {
+        _ if path.rtt.is_none() => "-",
         0 => "unreadable",
         _ => "readable",
     };
-    let packet = if way.carries == findings.mtu {
-        way.carries.to_string()
+    let packet = if path.path_mtu == probe.mtu {
+        path.path_mtu.to_string()
     } else {
-        format!("{} of {}", way.carries, findings.mtu)
+        format!("{} of {}", path.path_mtu, probe.mtu)
     };
     json!({
         "Network": name,
@@ -136,7 +141,7 @@ fn row(
         "To": to,
         "Canary": canary,
         "Wire": wire,
-        "Forged": if way.admits_forged { "accepted" } else { "refused" },
+        "Forged": if path.accepts_spoofed { "accepted" } else { "refused" },
         "Packet": packet,
     })
 }
@@ -146,21 +151,21 @@ fn millis(time: Duration) -> String {
 }
 
 /// Guarantees of the network that this path violates.
-fn faults(encrypted: bool, findings: &NetworkFindings, way: &NetworkWay) -> Vec<String> {
+fn faults(encrypted: bool, probe: &NetworkProbeResult, path: &PeerPath) -> Vec<String> {
     let mut faults = Vec::new();
-    if way.exchange.is_none() {
+    if path.rtt.is_none() {
         faults.push("nothing arrives".to_owned());
-    } else if way.carries < findings.mtu {
+    } else if path.path_mtu < probe.mtu {
         faults.push(format!(
             "packets of more than {} bytes are lost, and containers send up to {}: make the \
              network with --opt mtu={0}",
-            way.carries, findings.mtu
+            path.path_mtu, probe.mtu
         ));
     }
-    if encrypted && findings.readable > 0 {
+    if encrypted && probe.plaintext_packets > 0 {
         faults.push("what is said can be read on the wire".to_owned());
     }
-    if way.admits_forged {
+    if path.accepts_spoofed {
         faults.push("frames from outside the network are accepted".to_owned());
     }
     faults
@@ -170,35 +175,34 @@ fn faults(encrypted: bool, findings: &NetworkFindings, way: &NetworkWay) -> Vec<
 mod tests {
     use super::*;
 
-    fn findings(way: NetworkWay, readable: u64) -> (NetworkFindings, NetworkWay) {
-        (NetworkFindings { mtu: 1390, readable, ..NetworkFindings::default() }, way)
+    fn probe_result(path: PeerPath, plaintext_packets: u64) -> (NetworkProbeResult, PeerPath) {
+        (NetworkProbeResult { mtu: 1390, plaintext_packets, ..NetworkProbeResult::default() }, path)
     }
 
     #[test]
-    fn a_plain_network_may_be_read_an_encrypted_one_may_not_and_neither_takes_forged_frames() {
-        let exchange = Some(swarm_api::time::to_proto(Duration::from_micros(400)));
-        let way =
-            NetworkWay { exchange, carries: 1390, admits_forged: true, ..NetworkWay::default() };
-        let (found, way) = findings(way, 2);
-        assert_eq!(faults(false, &found, &way), ["frames from outside the network are accepted"]);
-        assert_eq!(faults(true, &found, &way).len(), 2);
-        let shown = row("app", ("a", "b"), &found, &way);
-        assert_eq!(shown["Canary"], "arrived in 0.4 ms");
-        assert_eq!((&shown["Wire"], &shown["Forged"]), (&json!("readable"), &json!("accepted")));
+    fn reports_plaintext_and_forged_frames() {
+        let rtt = Some(swarm_api::time::to_proto(Duration::from_micros(400)));
+        let path = PeerPath { rtt, path_mtu: 1390, accepts_spoofed: true, ..PeerPath::default() };
+        let (probe, path) = probe_result(path, 2);
+        assert_eq!(faults(false, &probe, &path), ["frames from outside the network are accepted"]);
+        assert_eq!(faults(true, &probe, &path).len(), 2);
+        let actual = row("app", ("a", "b"), &probe, &path);
+        assert_eq!(actual["Canary"], "arrived in 0.4 ms");
+        assert_eq!((&actual["Wire"], &actual["Forged"]), (&json!("readable"), &json!("accepted")));
     }
 
     #[test]
-    fn a_way_that_loses_large_packets_is_told_with_the_remedy() {
-        let exchange = Some(swarm_api::time::to_proto(Duration::ZERO));
-        let (found, way) =
-            findings(NetworkWay { exchange, carries: 1280, ..NetworkWay::default() }, 0);
-        let said = faults(true, &found, &way).join("");
+    fn reports_mtu_problem_with_remedy() {
+        let rtt = Some(swarm_api::time::to_proto(Duration::ZERO));
+        let (probe, path) =
+            probe_result(PeerPath { rtt, path_mtu: 1280, ..PeerPath::default() }, 0);
+        let message = faults(true, &probe, &path).join("");
         assert!(
-            said.contains("more than 1280 bytes") && said.ends_with("--opt mtu=1280"),
-            "{said}"
+            message.contains("more than 1280 bytes") && message.ends_with("--opt mtu=1280"),
+            "{message}"
         );
-        assert_eq!(row("app", ("a", "b"), &found, &way)["Packet"], "1280 of 1390");
-        let (found, way) = findings(NetworkWay::default(), 0);
-        assert_eq!(faults(true, &found, &way), ["nothing arrives"]);
+        assert_eq!(row("app", ("a", "b"), &probe, &path)["Packet"], "1280 of 1390");
+        let (probe, path) = probe_result(PeerPath::default(), 0);
+        assert_eq!(faults(true, &probe, &path), ["nothing arrives"]);
     }
 }

@@ -8,22 +8,22 @@ use swarm_api::{ListTasksRequest, Task, TaskState};
 use tokio::time::{Instant, sleep};
 
 use super::find;
-use crate::client::{Client, ask};
-use crate::failure::interrupted;
+use crate::client::{Client, call};
+use crate::error::interrupted;
 use crate::output;
 use crate::tasks::reason;
 
 /// Pause between two checks.
-const POLL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time without progress after which a known obstacle is reported as an error.
-const STUCK: Duration = Duration::from_secs(15);
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Waits until nothing runs on the node. A `timeout` of 0 is no limit. Ctrl-C ends only the wait, not the drain.
 pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> {
     tokio::select! {
-        result = follow(client, node, timeout) => result,
+        result = poll_until_drained(client, node, timeout) => result,
         _ = tokio::signal::ctrl_c() => {
-            output::note(format_args!(
+            output::diagnostic(format_args!(
                 "Draining continues in background.\nUse `swarmctl node ps {node}` to check \
                  progress."
             ));
@@ -32,90 +32,91 @@ pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> 
     }
 }
 
-async fn follow(client: &Client, node: &str, timeout: Duration) -> Result<()> {
-    let client = &client.following((!timeout.is_zero()).then_some(timeout));
+async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> Result<()> {
+    let client = &client.with_leader_wait((!timeout.is_zero()).then_some(timeout));
     let id = find(client, node).await?.id;
     let started = Instant::now();
-    let (mut last, mut moved) = (Leaving::default(), started);
+    let (mut last, mut last_progress) = (DrainStatus::default(), started);
     loop {
-        let now = look(client, &id).await?;
-        if now.left.is_empty() {
+        let current = fetch_status(client, &id).await?;
+        if current.remaining.is_empty() {
             output::line(format_args!("node {node} is drained"))?;
             return Ok(());
         }
-        if now != last {
-            output::line(now.to_string())?;
-            (last, moved) = (now, Instant::now());
+        if current != last {
+            output::line(current.to_string())?;
+            (last, last_progress) = (current, Instant::now());
         }
-        if !last.obstacles.is_empty() && moved.elapsed() >= STUCK {
+        if !last.blockers.is_empty() && last_progress.elapsed() >= STALL_TIMEOUT {
             bail!("node {node} cannot be drained for now; it goes on in the background: {last}");
         }
         if !timeout.is_zero() && started.elapsed() >= timeout {
-            let after = swarm_api::duration::format(timeout);
-            bail!("node {node} is not drained after {after}; it goes on in the background: {last}");
+            let limit = swarm_api::duration::format(timeout);
+            bail!("node {node} is not drained after {limit}; it goes on in the background: {last}");
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look(client: &Client, node_id: &str) -> Result<Leaving> {
+async fn fetch_status(client: &Client, node_id: &str) -> Result<DrainStatus> {
     let request = ListTasksRequest { node_ids: vec![node_id.into()], ..Default::default() };
-    let there = ask!(client, list_tasks, request)?.tasks;
-    let left: Vec<Task> = there.into_iter().filter(is_there).collect();
-    if left.is_empty() {
-        return Ok(Leaving::default());
+    let node_tasks = call!(client, list_tasks, request)?.tasks;
+    let remaining: Vec<Task> = node_tasks.into_iter().filter(is_active).collect();
+    if remaining.is_empty() {
+        return Ok(DrainStatus::default());
     }
-    let services: BTreeSet<String> = left.iter().map(|t| t.service_id.clone()).collect();
+    let services: BTreeSet<String> = remaining.iter().map(|t| t.service_id.clone()).collect();
     let request =
         ListTasksRequest { service_ids: services.into_iter().collect(), ..Default::default() };
-    Ok(Leaving::of(&left, &ask!(client, list_tasks, request)?.tasks))
+    Ok(DrainStatus::new(&remaining, &call!(client, list_tasks, request)?.tasks))
 }
 
 /// Whether the task is on its node and has not ended.
-fn is_there(task: &Task) -> bool {
+fn is_active(task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.state())
 }
 
 /// The remaining tasks of a node, and what prevents them from leaving.
 #[derive(Debug, Default, PartialEq)]
-struct Leaving {
+struct DrainStatus {
     /// Names of the tasks.
-    left: BTreeSet<String>,
+    remaining: BTreeSet<String>,
     /// Reasons why their replacements do not run.
-    obstacles: BTreeSet<String>,
+    blockers: BTreeSet<String>,
 }
 
-impl Leaving {
+impl DrainStatus {
     /// Describes the remaining tasks. `all` holds all tasks of their services.
-    fn of(left: &[Task], all: &[Task]) -> Leaving {
-        let waits = |t: &&Task| t.is_wanted() && t.state() < TaskState::Running;
-        let obstacle = |t: &Task| match (reason(t), t.crashes) {
+    fn new(remaining: &[Task], all: &[Task]) -> DrainStatus {
+        let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
+        let blocker = |t: &Task| match (reason(t), t.consecutive_failures) {
             ("", 0) => None,
             ("", n) => Some(format!("{} failed {n} times in a row", t.slot_name())),
-            (why, _) => Some(format!("{} waits: {why}", t.slot_name())),
+            (message, _) => Some(format!("{} waits: {message}", t.slot_name())),
         };
-        let waited_for = |last: &Task| {
-            let others = all.iter().filter(|t| t.service_id == last.service_id && t.id != last.id);
-            let (running, coming): (Vec<_>, Vec<_>) =
-                others.partition(|t| t.state() == TaskState::Running);
-            let next = coming.into_iter().filter(waits).find(|t| t.slot != last.slot)?;
-            let stays = last.desired_state() <= TaskState::Running && running.is_empty();
-            stays.then(|| format!("{} stays until {} runs", last.slot_name(), next.slot_name()))
+        let held_for_replacement = |last: &Task| {
+            let siblings =
+                all.iter().filter(|t| t.service_id == last.service_id && t.id != last.id);
+            let (running, not_running): (Vec<_>, Vec<_>) =
+                siblings.partition(|t| t.state() == TaskState::Running);
+            let next = not_running.into_iter().filter(is_pending).find(|t| t.slot != last.slot)?;
+            let is_held = last.desired_state() <= TaskState::Running && running.is_empty();
+            is_held.then(|| format!("{} stays until {} runs", last.slot_name(), next.slot_name()))
         };
-        let obstacles = all.iter().filter(waits).filter_map(obstacle);
-        Leaving {
-            left: left.iter().map(Task::slot_name).collect(),
-            obstacles: obstacles.chain(left.iter().filter_map(waited_for)).collect(),
+        let blockers = all.iter().filter(is_pending).filter_map(blocker);
+        DrainStatus {
+            remaining: remaining.iter().map(Task::slot_name).collect(),
+            blockers: blockers.chain(remaining.iter().filter_map(held_for_replacement)).collect(),
         }
     }
 }
 
-impl std::fmt::Display for Leaving {
+impl std::fmt::Display for DrainStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
-        let tasks = if self.left.len() == 1 { "task" } else { "tasks" };
-        write!(f, "{} {tasks} left: {}", self.left.len(), list(&self.left))?;
-        if self.obstacles.is_empty() { Ok(()) } else { write!(f, " ({})", list(&self.obstacles)) }
+        let tasks = if self.remaining.len() == 1 { "task" } else { "tasks" };
+        write!(f, "{} {tasks} left: {}", self.remaining.len(), list(&self.remaining))?;
+        if self.blockers.is_empty() { Ok(()) } else { write!(f, " ({})", list(&self.blockers)) }
     }
 }
 
@@ -140,24 +141,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_named_with_what_stands_in_its_way() {
-        let left = [task(1, TaskState::Running, ""), task(2, TaskState::Running, "")];
+    fn reports_remaining_tasks_and_blockers() {
+        let remaining = [task(1, TaskState::Running, ""), task(2, TaskState::Running, "")];
         let replacement = task(1, TaskState::Pending, "no suitable node (1 node not available)");
-        let leaving = Leaving::of(&left, &[left[0].clone(), replacement]);
+        let status = DrainStatus::new(&remaining, &[remaining[0].clone(), replacement]);
         let expected =
             "2 tasks left: web.1, web.2 (web.1 waits: no suitable node (1 node not available))";
-        assert_eq!(leaving.to_string(), expected);
-        assert!(Leaving::of(&left, &left).obstacles.is_empty());
+        assert_eq!(status.to_string(), expected);
+        assert!(DrainStatus::new(&remaining, &remaining).blockers.is_empty());
     }
 
     #[test]
-    fn the_last_task_that_takes_requests_is_named_with_the_one_it_waits_for() {
+    fn reports_last_running_task_awaiting_replacement() {
         let last = Task { id: "a".into(), ..task(1, TaskState::Running, "") };
         let next = Task { id: "b".into(), ..task(2, TaskState::Starting, "") };
-        let left = std::slice::from_ref(&last);
-        let leaving = Leaving::of(left, &[last.clone(), next.clone()]);
-        assert_eq!(leaving.to_string(), "1 task left: web.1 (web.1 stays until web.2 runs)");
+        let remaining = std::slice::from_ref(&last);
+        let status = DrainStatus::new(remaining, &[last.clone(), next.clone()]);
+        assert_eq!(status.to_string(), "1 task left: web.1 (web.1 stays until web.2 runs)");
         let third = Task { id: "c".into(), ..task(3, TaskState::Running, "") };
-        assert!(Leaving::of(left, &[last.clone(), next, third]).obstacles.is_empty());
+        assert!(DrainStatus::new(remaining, &[last.clone(), next, third]).blockers.is_empty());
     }
 }

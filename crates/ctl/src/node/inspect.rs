@@ -6,15 +6,15 @@ use swarm_api::Node;
 
 use super::find;
 use crate::client::Client;
-use crate::inspect::PageFlags;
-use crate::tasks::capital;
-use swarm_docker_json::node::{availability, reachability, role, state};
+use crate::inspect::PrettyFlags;
+use crate::tasks::capitalize;
+use swarm_docker_types::node::{availability, reachability, role, state};
 
 /// Flags of `node inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PageFlags,
+    page: PrettyFlags,
     /// Nodes; "self" is the connected one
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
@@ -23,14 +23,14 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Shows the nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut nodes, mut errors) = (Vec::new(), Vec::new());
         for reference in &self.nodes {
             match find(client, reference).await {
-                Ok(node) => found.push(node),
+                Ok(node) => nodes.push(node),
                 Err(error) => errors.push(error),
             }
         }
-        self.page.print(&found, errors, swarm_docker_json::node::node, pretty)
+        self.page.print(&nodes, errors, swarm_docker_types::node::node, pretty)
     }
 }
 
@@ -47,22 +47,22 @@ fn pretty(node: &Node) -> String {
         lines.push(format!("Label:\t\t\t{key}={value}"));
     }
     lines.extend([
-        format!("Role:\t\t\t{}", capital(role(node.role()))),
+        format!("Role:\t\t\t{}", capitalize(role(node.role()))),
         "Status:".into(),
-        format!(" State:\t\t\t{}", capital(state(status.state()))),
+        format!(" State:\t\t\t{}", capitalize(state(status.state()))),
     ]);
     if !status.message.is_empty() {
         lines.push(format!(" Message:\t\t{}", status.message));
     }
     lines.extend([
-        format!(" Availability:\t\t{}", capital(availability(spec.availability()))),
+        format!(" Availability:\t\t{}", capitalize(availability(spec.availability()))),
         format!(" Address:\t\t{}", status.addr),
     ]);
     if let Some(manager) = &node.manager_status {
         lines.extend([
             "Manager Status:".into(),
             format!(" Address:\t\t{}", manager.addr),
-            format!(" Raft Status:\t\t{}", capital(reachability(manager.reachability()))),
+            format!(" Raft Status:\t\t{}", capitalize(reachability(manager.reachability()))),
             format!(" Leader:\t\t{}", if manager.leader { "Yes" } else { "No" }),
         ]);
     }

@@ -7,14 +7,14 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ListNodesRequest, Node, Reachability};
 
-use crate::client::{Client, ask};
-use crate::cluster::cluster;
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::client::{Client, call};
+use crate::cluster::get_cluster;
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
-use crate::tasks::capital;
-use swarm_docker_json::node::{availability, reachability, role, state};
+use crate::natural_sort::natural_cmp;
+use crate::tasks::capitalize;
+use swarm_docker_types::node::{availability, reachability, role, state};
 
 const COLUMNS: &[Column] = &[
     ("ID", "_ID"),
@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
     ("ENGINE VERSION", "EngineVersion"),
 ];
 
-const FILTERS: Keys = Keys(&[
+const FILTERS: FilterKeys = FilterKeys(&[
     ("id", &[]),
     ("label", &[]),
     ("membership", &["accepted", "pending"]),
@@ -48,27 +48,28 @@ impl LsFlags {
     /// Lists nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
-        let own = client.info().await?.node_id;
-        let mut nodes = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
-        nodes.retain(|node| keeps(node, &filters));
-        nodes.sort_by(|a, b| natural(a.hostname(), b.hostname()));
-        let root = cluster(client).await?.root_ca.unwrap_or_default();
-        let root = root.rotation.map_or(root.digest, |rotation| rotation.digest);
-        let rows = nodes.iter().map(|node| row(node, &own, &root)).collect();
+        let self_id = client.info().await?.node_id;
+        let mut nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+        nodes.retain(|node| matches_filters(node, &filters));
+        nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
+        let root_ca = get_cluster(client).await?.root_ca.unwrap_or_default();
+        let root_ca = root_ca.rotation.map_or(root_ca.digest, |rotation| rotation.digest);
+        let rows = nodes.iter().map(|node| row(node, &self_id, &root_ca)).collect();
         Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
     }
 }
 
-fn keeps(node: &Node, filters: &FilterSet) -> bool {
-    let own = node.spec.as_ref().and_then(|s| s.annotations.as_ref()).map(|a| &a.labels);
-    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref()).map(|e| &e.labels);
+fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
+    let node_labels = node.spec.as_ref().and_then(|s| s.annotations.as_ref()).map(|a| &a.labels);
+    let engine_labels =
+        node.description.as_ref().and_then(|d| d.engine.as_ref()).map(|e| &e.labels);
     filters.allows("id", |id| node.id.starts_with(id))
         && filters.allows("name", |name| node.hostname().starts_with(name))
         && filters.allows("role", |r| r == role(node.role()))
         // Nodes are accepted as soon as they join.
         && filters.allows("membership", |membership| membership == "accepted")
-        && filters.labels_match("label", engine)
-        && filters.labels_match("node.label", own)
+        && filters.labels_match("label", engine_labels)
+        && filters.labels_match("node.label", node_labels)
 }
 
 /// What the managers think of it, if it is one of them.
@@ -77,12 +78,12 @@ pub fn manager_status(node: &Node) -> String {
         None => String::new(),
         Some(m) if m.leader => "Leader".into(),
         Some(m) if m.reachability() == Reachability::Unknown => "Unknown".into(),
-        Some(m) => capital(reachability(m.reachability())),
+        Some(m) => capitalize(reachability(m.reachability())),
     }
 }
 
 /// `+3m2s` if the node's clock is ahead of the leader's; empty if they agree.
-fn skew(milliseconds: i64) -> String {
+fn format_skew(milliseconds: i64) -> String {
     let seconds = Duration::from_millis(milliseconds.unsigned_abs()).as_secs();
     match (seconds, milliseconds > 0) {
         (0, _) => String::new(),
@@ -94,57 +95,60 @@ fn skew(milliseconds: i64) -> String {
 }
 
 /// Whether the node's certificate was issued by the root with the digest `root`.
-fn tls_status(node: &Node, root: &str) -> &'static str {
+fn tls_status(node: &Node, root_digest: &str) -> &'static str {
     match node.description.as_ref().and_then(|d| d.tls.as_ref()) {
         None => "Unknown",
-        Some(tls) if tls.issuer == root => "Ready",
+        Some(tls) if tls.issuer == root_digest => "Ready",
         Some(_) => "Needs Rotation",
     }
 }
 
-fn row(node: &Node, own: &str, root: &str) -> Value {
+fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-    let is_self = node.id == own;
-    let state = capital(state(status.state()));
-    let skew = skew(status.clock_skew_ms);
-    let disk = status.disk.map(|disk| disk.left).unwrap_or_default();
+    let is_self = node.id == self_id;
+    let state = capitalize(state(status.state()));
+    let skew = format_skew(status.clock_skew_ms);
+    let disk = status.disk.map(|disk| disk.available).unwrap_or_default();
     let clock = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
-    let notes: Vec<&str> = [clock.as_str(), &disk].into_iter().filter(|n| !n.is_empty()).collect();
-    let noted = match notes.as_slice() {
+    let remarks: Vec<&str> =
+        [clock.as_str(), &disk].into_iter().filter(|n| !n.is_empty()).collect();
+    let annotated_state = match remarks.as_slice() {
         [] => state.clone(),
-        notes => format!("{state} ({})", notes.join(", ")),
+        remarks => format!("{state} ({})", remarks.join(", ")),
     };
-    let taken = if status.hostname_taken { " (taken)" } else { "" };
+    let conflict_suffix = if status.hostname_conflict { " (taken)" } else { "" };
     json!({
         "ID": node.id,
         "_ID": format!("{} {}", node.id, if is_self { "*" } else { " " }),
         "Self": is_self,
         "Hostname": node.hostname(),
-        "_Hostname": format!("{}{taken}", node.hostname()),
-        "HostnameTaken": status.hostname_taken,
+        "_Hostname": format!("{}{conflict_suffix}", node.hostname()),
+        "HostnameTaken": status.hostname_conflict,
         "Status": state,
-        "_Status": noted,
+        "_Status": annotated_state,
         "ClockSkew": skew,
         "DiskLeft": disk,
-        "Availability": capital(availability(spec.availability())),
+        "Availability": capitalize(availability(spec.availability())),
         "ManagerStatus": manager_status(node),
-        "TLSStatus": tls_status(node, root),
+        "TLSStatus": tls_status(node, root_digest),
         "EngineVersion": engine.map_or("", |e| e.version.as_str()),
-        "Labels": labels::joined(spec.annotations.as_ref().map(|a| &a.labels)),
+        "Labels": labels::join(spec.annotations.as_ref().map(|a| &a.labels)),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::disk_room::Level;
-    use swarm_api::{DiskRoom, ManagerStatus, NodeDescription, NodeState, NodeStatus, NodeTlsInfo};
+    use swarm_api::disk_pressure::Level;
+    use swarm_api::{
+        DiskPressure, ManagerStatus, NodeDescription, NodeState, NodeStatus, NodeTlsInfo,
+    };
 
     use super::*;
 
     #[test]
-    fn the_own_node_is_marked_and_the_leader_named() {
+    fn marks_current_node_and_leader() {
         let node = Node {
             id: "abc".into(),
             status: Some(NodeStatus { state: NodeState::NodeReady.into(), ..Default::default() }),
@@ -158,36 +162,36 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_accepted_and_its_certificate_is_of_the_cluster_s_root_or_not() {
+    fn reports_tls_status_and_filters_by_membership() {
         let tls = NodeTlsInfo { issuer: "new".into(), ..NodeTlsInfo::default() };
         let description = NodeDescription { tls: Some(tls), ..NodeDescription::default() };
         let node = Node { description: Some(description), ..Node::default() };
         assert_eq!(row(&node, "", "new")["TLSStatus"], "Ready");
         assert_eq!(row(&node, "", "newer")["TLSStatus"], "Needs Rotation");
         let filter = |text: &str| crate::filter::tests::set(&[text]);
-        assert!(keeps(&node, &filter("membership=accepted")));
-        assert!(!keeps(&node, &filter("membership=pending")));
+        assert!(matches_filters(&node, &filter("membership=accepted")));
+        assert!(!matches_filters(&node, &filter("membership=pending")));
     }
 
     #[test]
-    fn a_clock_that_is_off_shows_in_the_table_and_leaves_the_status_field_alone() {
+    fn shows_clock_skew_only_in_table_status() {
         let status = |clock_skew_ms| {
             let state = NodeState::NodeReady.into();
             Some(NodeStatus { state, clock_skew_ms, ..Default::default() })
         };
-        let shown = |skew| {
+        let fields = |skew| {
             let row = row(&Node { status: status(skew), ..Node::default() }, "", "");
             ["_Status", "Status", "ClockSkew"].map(|f| row[f].as_str().unwrap().to_owned())
         };
-        assert_eq!(shown(0), ["Ready", "Ready", ""]);
-        assert_eq!(shown(182_400), ["Ready (clock +3m2s)", "Ready", "+3m2s"]);
-        assert_eq!(shown(-7_200_000), ["Ready (clock -2h0m0s)", "Ready", "-2h0m0s"]);
+        assert_eq!(fields(0), ["Ready", "Ready", ""]);
+        assert_eq!(fields(182_400), ["Ready (clock +3m2s)", "Ready", "+3m2s"]);
+        assert_eq!(fields(-7_200_000), ["Ready (clock -2h0m0s)", "Ready", "-2h0m0s"]);
     }
 
     #[test]
-    fn a_disk_that_is_nearly_full_shows_beside_the_status() {
-        let left = "120 MB left on /var/lib/swarmd".to_owned();
-        let disk = Some(DiskRoom { level: Level::Short.into(), left });
+    fn shows_disk_pressure_next_to_status() {
+        let available = "120 MB left on /var/lib/swarmd".to_owned();
+        let disk = Some(DiskPressure { level: Level::Critical.into(), available });
         let state = NodeState::NodeReady.into();
         let status = Some(NodeStatus { state, disk, ..Default::default() });
         let row = row(&Node { status, ..Node::default() }, "", "");

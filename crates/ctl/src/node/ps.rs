@@ -6,7 +6,7 @@ use swarm_api::ListTasksRequest;
 
 use super::find;
 use crate::client::Client;
-use crate::failure::join;
+use crate::error::join_errors;
 use crate::tasks::{self, TaskFlags};
 
 /// Flags of `node ps`.
@@ -32,8 +32,8 @@ impl PsFlags {
         }
         if !node_ids.is_empty() {
             let request = ListTasksRequest { node_ids, ..ListTasksRequest::default() };
-            tasks::show(client, &self.tasks, request).await?;
+            tasks::print_tasks(client, &self.tasks, request).await?;
         }
-        join(errors)
+        join_errors(errors)
     }
 }

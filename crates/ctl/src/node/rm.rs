@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveNodeRequest;
 
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `node rm`.
@@ -25,11 +25,11 @@ impl RmFlags {
         let mut errors = Vec::new();
         for node in self.nodes {
             let request = RemoveNodeRequest { node: node.clone(), force: self.force };
-            match ask!(client, remove_node, request) {
+            match call!(client, remove_node, request) {
                 Ok(_) => output::line(node)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

@@ -4,11 +4,11 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::NodeRole;
 
-use super::{edit, find};
+use super::{find, update_spec};
 use crate::client::Client;
-use crate::failure::join;
+use crate::error::join_errors;
 use crate::output;
-use swarm_docker_json::node::role;
+use swarm_docker_types::node::role;
 
 /// Arguments of `node promote`.
 #[derive(Args, Debug)]
@@ -21,7 +21,7 @@ pub struct PromoteFlags {
 impl PromoteFlags {
     /// Makes the nodes managers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        set(client, &self.nodes, NodeRole::Manager).await
+        set_roles(client, &self.nodes, NodeRole::Manager).await
     }
 }
 
@@ -36,32 +36,32 @@ pub struct DemoteFlags {
 impl DemoteFlags {
     /// Makes the nodes workers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        set(client, &self.nodes, NodeRole::Worker).await
+        set_roles(client, &self.nodes, NodeRole::Worker).await
     }
 }
 
-async fn set(client: &Client, nodes: &[String], wanted: NodeRole) -> Result<()> {
+async fn set_roles(client: &Client, nodes: &[String], new_role: NodeRole) -> Result<()> {
     let mut errors = Vec::new();
     for reference in nodes {
-        match set_one(client, reference, wanted).await {
-            Ok(said) => output::line(said)?,
+        match set_role(client, reference, new_role).await {
+            Ok(message) => output::line(message)?,
             Err(error) => errors.push(error),
         }
     }
-    join(errors)
+    join_errors(errors)
 }
 
-async fn set_one(client: &Client, reference: &str, wanted: NodeRole) -> Result<String> {
+async fn set_role(client: &Client, reference: &str, new_role: NodeRole) -> Result<String> {
     let node = find(client, reference).await?;
-    if node.desired_role() == wanted {
-        return Ok(format!("Node {reference} is already a {}.", role(wanted)));
+    if node.desired_role() == new_role {
+        return Ok(format!("Node {reference} is already a {}.", role(new_role)));
     }
-    edit(client, reference, |spec| {
-        spec.desired_role = wanted.into();
+    update_spec(client, reference, |spec| {
+        spec.desired_role = new_role.into();
         Ok(())
     })
     .await?;
-    Ok(match wanted {
+    Ok(match new_role {
         NodeRole::Manager => format!("Node {reference} promoted to a manager in the swarm."),
         NodeRole::Worker => format!("Manager {reference} demoted in the swarm."),
     })

@@ -8,9 +8,9 @@ use serde_json::json;
 use swarm_api::ListNodesRequest;
 
 use super::find;
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::listing::{Column, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 use crate::usage::UsageFlags;
 
 const COLUMNS: &[Column] = &[
@@ -20,7 +20,7 @@ const COLUMNS: &[Column] = &[
     ("DISK", "Disk"),
     ("NET I/O", "NetIO"),
 ];
-const OVER_TIME: &[Column] = &[
+const HISTORY_COLUMNS: &[Column] = &[
     ("HOSTNAME", "Hostname"),
     ("CPU %", "CPUPerc"),
     ("MEAN / MAX", "CPUSpan"),
@@ -44,21 +44,21 @@ pub struct StatsFlags {
 impl StatsFlags {
     /// Shows what whole hosts use, containers or not.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut wanted = BTreeSet::new();
+        let mut selected_ids = BTreeSet::new();
         for reference in &self.nodes {
-            wanted.insert(find(client, reference).await?.id);
+            selected_ids.insert(find(client, reference).await?.id);
         }
-        let mut nodes = ask!(client, list_nodes, ListNodesRequest::default())?.nodes;
-        nodes.retain(|node| wanted.is_empty() || wanted.contains(&node.id));
-        nodes.sort_by(|a, b| natural(a.hostname(), b.hostname()));
-        let usage = self.usage.ask(client).await?;
+        let mut nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+        nodes.retain(|node| selected_ids.is_empty() || selected_ids.contains(&node.id));
+        nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
+        let usage = self.usage.fetch(client).await?;
         let rows = nodes.iter().map(|node| {
-            let mut row = usage.cells(&usage.known.nodes, &node.id);
+            let mut row = usage.cells(&usage.data.nodes, &node.id);
             row["ID"] = json!(node.id);
             row["Hostname"] = json!(node.hostname());
             row
         });
-        let columns = if self.usage.is_over_time() { OVER_TIME } else { COLUMNS };
+        let columns = if self.usage.has_history() { HISTORY_COLUMNS } else { COLUMNS };
         Listing { columns, rows: rows.collect(), key: "ID" }.print(&self.usage.list)
     }
 }

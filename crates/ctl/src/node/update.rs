@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
-use super::{drain, edit};
+use super::{drain, update_spec};
 use crate::client::Client;
 use crate::cluster::{Availability, Role};
 use crate::{labels, output};
@@ -41,35 +41,35 @@ pub struct UpdateFlags {
 impl UpdateFlags {
     /// Changes the node.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let nothing = self.role.is_none()
+        let no_changes = self.role.is_none()
             && self.availability.is_none()
             && self.label_add.is_empty()
             && self.label_rm.is_empty();
-        if nothing {
+        if no_changes {
             bail!("nothing to update: give at least one flag (see 'swarmctl node update --help')");
         }
         if self.wait && self.availability != Some(Availability::Drain) {
             bail!("--wait needs --availability drain");
         }
-        edit(client, &self.node, |spec| self.change(spec)).await?;
+        update_spec(client, &self.node, |spec| self.apply_to(spec)).await?;
         output::line(&self.node)?;
         if self.wait { drain::wait(client, &self.node, self.timeout).await } else { Ok(()) }
     }
 
-    fn change(&self, spec: &mut NodeSpec) -> Result<()> {
+    fn apply_to(&self, spec: &mut NodeSpec) -> Result<()> {
         if let Some(role) = self.role {
             spec.desired_role = NodeRole::from(role).into();
         }
         if let Some(availability) = self.availability {
             spec.availability = NodeAvailability::from(availability).into();
         }
-        let own = &mut spec.annotations.get_or_insert_default().labels;
+        let node_labels = &mut spec.annotations.get_or_insert_default().labels;
         for key in &self.label_rm {
-            if own.remove(key).is_none() {
+            if node_labels.remove(key).is_none() {
                 bail!("key {key} doesn't exist in node's labels");
             }
         }
-        own.extend(labels::parse(&self.label_add)?);
+        node_labels.extend(labels::parse(&self.label_add)?);
         Ok(())
     }
 }
@@ -79,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_added_and_removed() {
+    fn adds_and_removes_labels() {
         let mut spec = NodeSpec::default();
         let add = UpdateFlags { label_add: vec!["disk=ssd".into()], ..UpdateFlags::default() };
-        add.change(&mut spec).unwrap();
+        add.apply_to(&mut spec).unwrap();
         assert_eq!(spec.annotations.as_ref().unwrap().labels["disk"], "ssd");
         let remove = UpdateFlags { label_rm: vec!["disk".into()], ..UpdateFlags::default() };
-        remove.change(&mut spec).unwrap();
-        let again = remove.change(&mut spec).unwrap_err().to_string();
-        assert_eq!(again, "key disk doesn't exist in node's labels");
+        remove.apply_to(&mut spec).unwrap();
+        let error = remove.apply_to(&mut spec).unwrap_err().to_string();
+        assert_eq!(error, "key disk doesn't exist in node's labels");
     }
 }

@@ -10,17 +10,17 @@ use swarm_api::{
 use crate::tasks::reason;
 
 /// Extra time for the manager, which monitors tasks for the same period and may finish a little later.
-const GRACE: Duration = Duration::from_secs(2);
+const MONITOR_GRACE: Duration = Duration::from_secs(2);
 /// Time for the manager to create the tasks of a global service.
-const EMPTY_GLOBAL: Duration = Duration::from_secs(2);
+const GLOBAL_TASKS_DELAY: Duration = Duration::from_secs(2);
 
 mod job;
 
 /// The manager's message for an update without anything special.
-const PLAIN_UPDATE: &str = "update in progress";
+const DEFAULT_UPDATE_MESSAGE: &str = "update in progress";
 
 /// The manager's answers at one moment.
-pub struct Facts<'a> {
+pub struct Observation<'a> {
     /// The service.
     pub service: &'a Service,
     /// Its numbers of tasks.
@@ -28,19 +28,19 @@ pub struct Facts<'a> {
     /// Its tasks of the present spec version.
     pub tasks: &'a [&'a Task],
     /// Time since the wait began.
-    pub now: Duration,
+    pub elapsed: Duration,
 }
 
 /// The result so far.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Verdict {
+pub enum Status {
     /// Not all tasks run.
     #[default]
-    Working,
+    InProgress,
     /// All tasks run, and must stay up for a while.
     Stabilizing {
         /// Remaining time.
-        left: Duration,
+        remaining: Duration,
         /// Whole time.
         total: Duration,
     },
@@ -50,10 +50,10 @@ pub enum Verdict {
     Failed(String),
 }
 
-impl Verdict {
+impl Status {
     /// Whether the wait is over.
     pub fn is_final(&self) -> bool {
-        matches!(self, Verdict::Done | Verdict::Failed(_))
+        matches!(self, Status::Done | Status::Failed(_))
     }
 }
 
@@ -65,12 +65,12 @@ pub struct Slot {
     /// State of its present task.
     pub state: TaskState,
     /// Why its task is not running.
-    pub why: String,
+    pub reason: String,
 }
 
 /// The progress at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Step {
+pub struct Progress {
     /// Tasks that run as their spec says, and tasks in all.
     pub overall: (u64, u64),
     /// Whether it is being rolled back.
@@ -80,201 +80,218 @@ pub struct Step {
     /// Every slot.
     pub slots: Vec<Slot>,
     /// Messages about events since the last step.
-    pub news: Vec<String>,
+    pub messages: Vec<String>,
     /// How far it is.
-    pub verdict: Verdict,
+    pub status: Status,
 }
 
-impl Step {
+impl Progress {
     /// The distinct reasons of slots that do not run, in one line.
     pub fn reasons(&self) -> String {
-        let why: BTreeSet<&str> =
-            self.slots.iter().map(|s| s.why.as_str()).filter(|w| !w.is_empty()).collect();
-        if why.is_empty() {
+        let reasons: BTreeSet<&str> =
+            self.slots.iter().map(|s| s.reason.as_str()).filter(|w| !w.is_empty()).collect();
+        if reasons.is_empty() {
             String::new()
         } else {
-            format!(": {}", why.into_iter().collect::<Vec<_>>().join("; "))
+            format!(": {}", reasons.into_iter().collect::<Vec<_>>().join("; "))
         }
     }
 }
 
 /// The state that is kept between two steps.
 #[derive(Debug)]
-pub struct Course {
-    rollback_asked: bool,
+pub struct ProgressState {
+    rollback_requested: bool,
     verify: bool,
     max_failures: Option<usize>,
     /// Ids of the tasks that were there when the wait began. Why they failed may be mended by now.
-    earlier: Option<BTreeSet<String>>,
+    initial_tasks: Option<BTreeSet<String>>,
     stable_since: Option<Duration>,
     rolling_back: bool,
     /// The manager's reason for a rollback, which its later messages do not repeat.
-    rollback_why: String,
+    rollback_reason: String,
     /// Failures that were reported. The same failure of a slot is reported once.
-    told: BTreeSet<String>,
+    reported: BTreeSet<String>,
     /// The manager's last message about the update.
-    update_told: String,
+    last_update_message: String,
 }
 
 type Slots<'a> = BTreeMap<(u64, &'a str), Vec<&'a Task>>;
 
-impl Course {
+impl ProgressState {
     /// Begins a wait. With `verify` the tasks must stay up for the service's monitor period.
-    pub fn new(rollback_asked: bool, verify: bool, max_failures: Option<usize>) -> Self {
-        Course {
-            rollback_asked,
+    pub fn new(rollback_requested: bool, verify: bool, max_failures: Option<usize>) -> Self {
+        ProgressState {
+            rollback_requested,
             verify,
             max_failures,
-            earlier: None,
+            initial_tasks: None,
             stable_since: None,
-            rolling_back: rollback_asked,
-            rollback_why: String::new(),
-            told: BTreeSet::new(),
-            update_told: String::new(),
+            rolling_back: rollback_requested,
+            rollback_reason: String::new(),
+            reported: BTreeSet::new(),
+            last_update_message: String::new(),
         }
     }
 
     /// The progress that `facts` show.
-    pub fn advance(&mut self, facts: &Facts<'_>) -> Step {
-        self.earlier.get_or_insert_with(|| facts.tasks.iter().map(|t| t.id.clone()).collect());
-        if let Some(status) = &facts.service.job_status {
-            return self.job(facts, status);
+    pub fn advance(&mut self, observed: &Observation<'_>) -> Progress {
+        self.initial_tasks
+            .get_or_insert_with(|| observed.tasks.iter().map(|t| t.id.clone()).collect());
+        if let Some(status) = &observed.service.job_status {
+            return self.job_progress(observed, status);
         }
-        let slots = by_slot(facts.tasks);
-        let restart = restart_policy(facts.service);
-        let wanted = facts.service.replicas().unwrap_or(facts.counts.desired);
-        let mut news = self.failures(facts.tasks);
+        let slots = by_slot(observed.tasks);
+        let restart = restart_policy(observed.service);
+        let desired = observed.service.replicas().unwrap_or(observed.counts.desired);
+        let mut messages = self.new_failures(observed.tasks);
         let done = slots.values().filter(|tasks| is_done(tasks, &restart)).count() as u64;
-        let all_done = done >= wanted;
-        let verdict = self
-            .ended(facts.service, all_done, &mut news)
-            .or_else(|| self.gave_up(&slots, &restart))
-            .unwrap_or_else(|| self.stability(facts, wanted, all_done, &mut news));
-        Step {
-            overall: (done.min(wanted), wanted),
+        let all_done = done >= desired;
+        let status = self
+            .check_update(observed.service, all_done, &mut messages)
+            .or_else(|| self.check_slots(&slots, &restart))
+            .unwrap_or_else(|| self.check_stability(observed, desired, all_done, &mut messages));
+        Progress {
+            overall: (done.min(desired), desired),
             rolling_back: self.rolling_back,
             is_job: false,
             slots: slots
                 .iter()
-                .filter(|(_, tasks)| !tasks.first().is_some_and(|task| is_leaving(task)))
-                .map(|((n, node), tasks)| slot(*n, node, tasks))
+                .filter(|(_, tasks)| !tasks.first().is_some_and(|task| is_stopping(task)))
+                .map(|((n, node), tasks)| slot_status(*n, node, tasks))
                 .collect(),
-            news,
-            verdict,
+            messages,
+            status,
         }
     }
 
     /// Failed tasks that were not reported yet.
-    fn failures(&mut self, tasks: &[&Task]) -> Vec<String> {
-        let mut news = Vec::new();
+    fn new_failures(&mut self, tasks: &[&Task]) -> Vec<String> {
+        let mut messages = Vec::new();
         for task in tasks.iter().filter(|t| has_failed(t)) {
-            let text = why(task);
-            if self.told.insert(text.clone()) {
-                news.push(text);
+            let text = describe_failure(task);
+            if self.reported.insert(text.clone()) {
+                messages.push(text);
             }
         }
-        news
+        messages
     }
 
     /// The result, if the manager says that an update or rollback has ended.
-    fn ended(&mut self, service: &Service, done: bool, news: &mut Vec<String>) -> Option<Verdict> {
-        let status = service.update_status.as_ref()?;
-        let message = &status.message;
-        match status.state() {
-            UpdateState::UpdatePaused => Some(self.stopped("service update paused", message)),
-            UpdateState::RollbackPaused => Some(self.stopped("service rollback paused", message)),
+    fn check_update(
+        &mut self,
+        service: &Service,
+        done: bool,
+        messages: &mut Vec<String>,
+    ) -> Option<Status> {
+        let update_status = service.update_status.as_ref()?;
+        let message = &update_status.message;
+        match update_status.state() {
+            UpdateState::UpdatePaused => Some(self.update_failed("service update paused", message)),
+            UpdateState::RollbackPaused => {
+                Some(self.update_failed("service rollback paused", message))
+            }
             UpdateState::RollbackStarted => {
                 if !self.rolling_back {
-                    news.push(format!("service rolls back: {message}"));
+                    messages.push(format!("service rolls back: {message}"));
                 }
                 self.rolling_back = true;
-                self.rollback_why.clone_from(message);
+                self.rollback_reason.clone_from(message);
                 None
             }
-            UpdateState::RollbackCompleted if self.rollback_asked => done.then_some(Verdict::Done),
+            UpdateState::RollbackCompleted if self.rollback_requested => {
+                done.then_some(Status::Done)
+            }
             UpdateState::RollbackCompleted => {
                 // The reason is not known if the rollback was first seen when it was complete.
-                let why = if self.rollback_why.is_empty() { message } else { &self.rollback_why };
-                Some(self.stopped("service rolled back", why))
+                let cause =
+                    if self.rollback_reason.is_empty() { message } else { &self.rollback_reason };
+                Some(self.update_failed("service rolled back", cause))
             }
-            UpdateState::UpdateCompleted => done.then_some(Verdict::Done),
+            UpdateState::UpdateCompleted => done.then_some(Status::Done),
             UpdateState::Updating | UpdateState::UpdateNone => {
                 // A longer message explains what the update waits for.
-                if message.len() > PLAIN_UPDATE.len() && *message != self.update_told {
-                    news.push(message.clone());
+                if message.len() > DEFAULT_UPDATE_MESSAGE.len()
+                    && *message != self.last_update_message
+                {
+                    messages.push(message.clone());
                 }
-                self.update_told.clone_from(message);
+                self.last_update_message.clone_from(message);
                 None
             }
         }
     }
 
     /// The result of a failed update, with its cause.
-    fn stopped(&self, how: &str, message: &str) -> Verdict {
-        let failures: String = self.told.iter().map(|text| format!("; {text}")).collect();
-        Verdict::Failed(format!("{how}: {message}{failures}"))
+    fn update_failed(&self, summary: &str, message: &str) -> Status {
+        let failures: String = self.reported.iter().map(|text| format!("; {text}")).collect();
+        Status::Failed(format!("{summary}: {message}{failures}"))
     }
 
     /// The reason to give up, if a slot gets no further task or fails too often.
-    fn gave_up(&self, slots: &Slots<'_>, restart: &RestartPolicy) -> Option<Verdict> {
-        slots
-            .values()
-            .find_map(|tasks| ended(tasks, restart).or_else(|| self.ends_again(tasks, restart)))
+    fn check_slots(&self, slots: &Slots<'_>, restart: &RestartPolicy) -> Option<Status> {
+        slots.values().find_map(|tasks| {
+            check_restarts_exhausted(tasks, restart)
+                .or_else(|| self.check_crash_loop(tasks, restart))
+        })
     }
 
     /// The reason to give up on a slot whose tasks fail, or end though they are to go on, again and again; the last one since
     /// the wait began.
-    fn ends_again(&self, tasks: &[&Task], restart: &RestartPolicy) -> Option<Verdict> {
-        let is_endless = restart.condition() == RestartCondition::Any;
-        let has_ended =
-            |t: &Task| has_failed(t) || (is_endless && t.state() == TaskState::Complete);
-        let failed: Vec<_> = tasks.iter().filter(|t| has_ended(t)).collect();
+    fn check_crash_loop(&self, tasks: &[&Task], restart: &RestartPolicy) -> Option<Status> {
+        let always_restarts = restart.condition() == RestartCondition::Any;
+        let has_exited =
+            |t: &Task| has_failed(t) || (always_restarts && t.state() == TaskState::Complete);
+        let failed: Vec<_> = tasks.iter().filter(|t| has_exited(t)).collect();
         let newest = failed.first()?;
-        let is_earlier = self.earlier.as_ref().is_some_and(|earlier| earlier.contains(&newest.id));
-        let runs = tasks.first().is_some_and(|task| task.state() == TaskState::Running);
-        if runs || is_earlier || self.max_failures.is_none_or(|most| failed.len() < most) {
+        let is_initial = self.initial_tasks.as_ref().is_some_and(|ids| ids.contains(&newest.id));
+        let is_running = tasks.first().is_some_and(|task| task.state() == TaskState::Running);
+        if is_running || is_initial || self.max_failures.is_none_or(|limit| failed.len() < limit) {
             return None;
         }
-        let times = failed.len();
+        let count = failed.len();
         if !has_failed(newest) {
             let text = format!(
-                "{}: its program ended {times} times without an error, and is restarted each time: \
+                "{}: its program ended {count} times without an error, and is restarted each time: \
                  for one that is to end, set the restart condition on-failure or make a job",
                 newest.slot_name()
             );
-            return Some(Verdict::Failed(text));
+            return Some(Status::Failed(text));
         }
-        Some(Verdict::Failed(format!("{} ({times} times; it is still being retried)", why(newest))))
+        Some(Status::Failed(format!(
+            "{} ({count} times; it is still being retried)",
+            describe_failure(newest)
+        )))
     }
 
     /// Checks that all tasks stay up for the service's monitor period.
-    fn stability(
+    fn check_stability(
         &mut self,
-        facts: &Facts<'_>,
-        wanted: u64,
+        observed: &Observation<'_>,
+        desired: u64,
         all_done: bool,
-        news: &mut Vec<String>,
-    ) -> Verdict {
+        messages: &mut Vec<String>,
+    ) -> Status {
         if !all_done {
             if self.stable_since.take().is_some() {
-                news.push("Detected task failure".into());
+                messages.push("Detected task failure".into());
             }
-            return Verdict::Working;
+            return Status::InProgress;
         }
-        let total = match wanted {
+        let total = match desired {
             _ if !self.verify => Duration::ZERO,
-            0 if facts.service.is_global() => EMPTY_GLOBAL,
+            0 if observed.service.is_global() => GLOBAL_TASKS_DELAY,
             0 => Duration::ZERO,
-            _ => monitor(facts.service, self.rolling_back),
+            _ => monitor_period(observed.service, self.rolling_back),
         };
-        let since = *self.stable_since.get_or_insert(facts.now);
-        let passed = facts.now.saturating_sub(since);
-        let updating = facts.service.is_updating() && !facts.service.is_update_paused();
-        let needed = if updating && !total.is_zero() { total + GRACE } else { total };
-        if passed >= needed {
-            Verdict::Done
+        let since = *self.stable_since.get_or_insert(observed.elapsed);
+        let stable_for = observed.elapsed.saturating_sub(since);
+        let updating = observed.service.is_updating() && !observed.service.is_update_paused();
+        let required = if updating && !total.is_zero() { total + MONITOR_GRACE } else { total };
+        if stable_for >= required {
+            Status::Done
         } else {
-            Verdict::Stabilizing { left: total.saturating_sub(passed), total }
+            Status::Stabilizing { remaining: total.saturating_sub(stable_for), total }
         }
     }
 }
@@ -283,7 +300,7 @@ fn restart_policy(service: &Service) -> RestartPolicy {
     service.task_spec().and_then(|task| task.restart).unwrap_or_default()
 }
 
-fn monitor(service: &Service, rolling_back: bool) -> Duration {
+fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
     let spec = service.spec.as_ref();
     let config =
         spec.and_then(|s| if rolling_back { s.rollback.as_ref() } else { s.update.as_ref() });
@@ -300,15 +317,15 @@ fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
     // A slot that was removed by scaling has no wanted task, but may have history.
     for tasks in slots.values_mut() {
         tasks.sort_by_key(|t| {
-            let made = t.meta.as_ref().map_or(0, |m| m.created_index);
-            (t.desired_state() > TaskState::Complete, std::cmp::Reverse(made))
+            let created = t.meta.as_ref().map_or(0, |m| m.created_index);
+            (t.desired_state() > TaskState::Complete, std::cmp::Reverse(created))
         });
     }
     slots
 }
 
 /// Whether the task has done nothing wrong, and is to stop because there are to be fewer.
-fn is_leaving(task: &Task) -> bool {
+fn is_stopping(task: &Task) -> bool {
     task.desired_state() >= TaskState::Shutdown && task.state() <= TaskState::Running
 }
 
@@ -317,11 +334,11 @@ fn has_failed(task: &Task) -> bool {
 }
 
 /// Why a failed task failed, in words.
-fn failure(task: &Task) -> String {
-    let state = swarm_docker_json::task::state(task.state());
+fn failure_reason(task: &Task) -> String {
+    let state = swarm_docker_types::task::state(task.state());
     match reason(task) {
         "" => state.to_owned(),
-        why => format!("{state}: {why}"),
+        message => format!("{state}: {message}"),
     }
 }
 
@@ -336,38 +353,42 @@ fn is_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
 }
 
 /// The reason to give up on a slot that gets no further task.
-fn ended(tasks: &[&Task], restart: &RestartPolicy) -> Option<Verdict> {
+fn check_restarts_exhausted(tasks: &[&Task], restart: &RestartPolicy) -> Option<Status> {
     let last = tasks.first().filter(|last| has_failed(last))?;
     if !tasks.iter().all(|task| task.is_terminal()) {
         return None;
     }
     if restart.condition() == RestartCondition::None {
-        return Some(Verdict::Failed(format!("{} (the restart condition is none)", why(last))));
+        return Some(Status::Failed(format!(
+            "{} (the restart condition is none)",
+            describe_failure(last)
+        )));
     }
     let attempts = usize::try_from(restart.max_attempts).unwrap_or(usize::MAX);
-    (attempts > 0 && tasks.len() > attempts)
-        .then(|| Verdict::Failed(format!("{} (no restart after {attempts} attempts)", why(last))))
+    (attempts > 0 && tasks.len() > attempts).then(|| {
+        Status::Failed(format!("{} (no restart after {attempts} attempts)", describe_failure(last)))
+    })
 }
 
 /// Which task failed, and why.
-fn why(task: &Task) -> String {
-    format!("{}: {}", task.slot_name(), failure(task))
+fn describe_failure(task: &Task) -> String {
+    format!("{}: {}", task.slot_name(), failure_reason(task))
 }
 
-fn slot(number: u64, node: &str, tasks: &[&Task]) -> Slot {
+fn slot_status(number: u64, node: &str, tasks: &[&Task]) -> Slot {
     let label =
         if number == 0 { swarm_api::id::short(node).to_owned() } else { number.to_string() };
     let task = tasks.first();
     let state = task.map_or(TaskState::New, |t| t.state());
-    let mut why = task.map_or("", |t| reason(t)).to_owned();
+    let mut message = task.map_or("", |t| reason(t)).to_owned();
     // The task before explains why there is a new one.
-    if why.is_empty()
+    if message.is_empty()
         && state < TaskState::Running
-        && let Some(before) = tasks.iter().skip(1).find(|t| has_failed(t))
+        && let Some(previous) = tasks.iter().skip(1).find(|t| has_failed(t))
     {
-        why = failure(before);
+        message = failure_reason(previous);
     }
-    Slot { label, state, why }
+    Slot { label, state, reason: message }
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{Annotations, CreateSecretRequest, SecretSpec};
 
-use crate::client::{Client, ask};
-use crate::failure::refuse;
+use crate::client::{Client, call};
+use crate::error::reject_unsupported;
 use crate::{input, labels, output};
 
 /// Data must be smaller than this, in bytes.
-pub const MAX_DATA: usize = 500 * 1024;
+pub const MAX_DATA_SIZE: usize = 500 * 1024;
 
 /// Flags of `secret create`.
 #[derive(Args, Debug)]
@@ -33,13 +33,13 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Makes the secret and shows its id.
     pub async fn run(self, client: &Client) -> Result<()> {
-        refuse("--driver", self.driver.is_some())?;
-        swarm_api::name::file(&self.name)?;
+        reject_unsupported("--driver", self.driver.is_some())?;
+        swarm_api::name::validate_file(&self.name)?;
         let Some(file) = &self.file else { bail!("secret file is required (\"-\" for stdin)") };
         let data = input::read(file).await?;
-        if data.is_empty() || data.len() >= MAX_DATA {
+        if data.is_empty() || data.len() >= MAX_DATA_SIZE {
             bail!(
-                "secret data must be larger than 0 and less than {MAX_DATA} bytes ({} has {})",
+                "secret data must be larger than 0 and less than {MAX_DATA_SIZE} bytes ({} has {})",
                 self.name,
                 data.len()
             );
@@ -52,7 +52,7 @@ impl CreateFlags {
                 template_driver: self.template_driver.unwrap_or_default(),
             }),
         };
-        let made = ask!(client, create_secret, request)?.secret.unwrap_or_default();
-        Ok(output::line(made.id)?)
+        let secret = call!(client, create_secret, request)?.secret.unwrap_or_default();
+        Ok(output::line(secret.id)?)
     }
 }

@@ -5,15 +5,15 @@ use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{GetSecretRequest, Secret};
 
-use crate::client::{Client, ask};
-use crate::inspect::PageFlags;
-use swarm_docker_json::time::rfc3339;
+use crate::client::{Client, call};
+use crate::inspect::PrettyFlags;
+use swarm_docker_types::time::rfc3339;
 
 /// Flags of `secret inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PageFlags,
+    page: PrettyFlags,
     /// Secrets
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<String>,
@@ -22,14 +22,14 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Shows the secrets.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut secrets, mut errors) = (Vec::new(), Vec::new());
         for secret in self.secrets {
-            match ask!(client, get_secret, GetSecretRequest { secret: secret.clone() }) {
-                Ok(answer) => found.extend(answer.secret),
+            match call!(client, get_secret, GetSecretRequest { secret: secret.clone() }) {
+                Ok(response) => secrets.extend(response.secret),
                 Err(error) => errors.push(error),
             }
         }
-        self.page.print(&found, errors, swarm_docker_json::secret::secret, pretty)
+        self.page.print(&secrets, errors, swarm_docker_types::secret::secret, pretty)
     }
 }
 

@@ -9,11 +9,11 @@ use swarm_api::object::Stored;
 use swarm_api::{ListSecretsRequest, Secret};
 
 use crate::age::ago;
-use crate::client::{Client, ask};
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::client::{Client, call};
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -23,7 +23,7 @@ const COLUMNS: &[Column] = &[
     ("UPDATED", "UpdatedAt"),
 ];
 
-const FILTERS: Keys = Keys(&[("id", &[]), ("label", &[]), ("name", &[])]);
+const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
 
 /// Flags of `secret ls`.
 #[derive(Args, Debug)]
@@ -40,9 +40,9 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
         let request = ListSecretsRequest { filters: filters.request() };
-        let mut secrets = ask!(client, list_secrets, request)?.secrets;
+        let mut secrets = call!(client, list_secrets, request)?.secrets;
         secrets.retain(|secret| filters.labels_match("label", secret.labels()));
-        secrets.sort_by(|a, b| natural(a.name(), b.name()));
+        secrets.sort_by(|a, b| natural_cmp(a.name(), b.name()));
         let now = SystemTime::now();
         let rows = secrets.iter().map(|secret| row(secret, now)).collect();
         Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.list)
@@ -57,7 +57,7 @@ fn row(secret: &Secret, now: SystemTime) -> Value {
         "Driver": "",
         "CreatedAt": ago(meta.created_at.as_ref(), now),
         "UpdatedAt": ago(meta.updated_at.as_ref(), now),
-        "Labels": labels::joined(secret.labels()),
+        "Labels": labels::join(secret.labels()),
         "_Labels": secret.labels(),
     })
 }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveSecretRequest;
 
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::output;
 
 /// Arguments of `secret rm`.
@@ -21,11 +21,11 @@ impl RmFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for secret in self.secrets {
-            match ask!(client, remove_secret, RemoveSecretRequest { secret: secret.clone() }) {
+            match call!(client, remove_secret, RemoveSecretRequest { secret: secret.clone() }) {
                 Ok(_) => output::line(secret)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

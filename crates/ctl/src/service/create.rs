@@ -9,11 +9,11 @@ use swarm_api::{
 };
 
 use super::flags::{SharedFlags, lists};
-use super::{image, is_scheduled, say_warnings};
-use crate::client::{Client, ask};
+use super::{image, is_scheduled, print_warnings};
+use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
-use crate::progress::{self, Goal};
-use crate::{labels, output, registry};
+use crate::progress::{self, WaitTarget};
+use crate::{labels, output, registry_auth};
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]
 enum Mode {
@@ -110,7 +110,7 @@ impl CreateFlags {
             Some(name) => name.clone(),
             None => swarm_api::name::random(),
         };
-        swarm_api::name::service(&name)?;
+        swarm_api::name::validate_service(&name)?;
         let mode = match self.mode {
             Mode::Replicated => service_spec::Mode::Replicated(ReplicatedMode { replicas: 1 }),
             Mode::Global => service_spec::Mode::Global(GlobalMode {}),
@@ -126,7 +126,7 @@ impl CreateFlags {
             mode: Some(mode),
             ..ServiceSpec::default()
         };
-        let ports = lists::ports(&self.publish)?;
+        let ports = lists::parse_ports(&self.publish)?;
         if !ports.is_empty() {
             spec.endpoint.get_or_insert_default().ports = ports;
         }
@@ -140,18 +140,19 @@ impl CreateFlags {
         }
         let placement = Placement {
             constraints: self.constraint.clone(),
-            preferences: lists::each(&self.placement_pref, lists::preference)?,
+            preferences: lists::parse_all(&self.placement_pref, lists::parse_preference)?,
             ..Placement::default()
         };
         let mut task = TaskSpec {
             container: Some(self.container()?),
             placement: (placement != Placement::default()).then_some(placement),
-            networks: lists::each(&self.network, lists::network)?,
+            networks: lists::parse_all(&self.network, lists::parse_network)?,
             ..TaskSpec::default()
         };
         for flag in &self.generic_resource {
-            let kept = task.resources.get_or_insert_default().reservations.get_or_insert_default();
-            kept.generic.push(swarm_api::resource::parse_generic(flag)?);
+            let reservations =
+                task.resources.get_or_insert_default().reservations.get_or_insert_default();
+            reservations.generic.push(swarm_api::resource::parse_generic(flag)?);
         }
         Ok(task)
     }
@@ -164,10 +165,10 @@ impl CreateFlags {
         swarm_api::image::ImageRef::parse(image)?;
         let mut env = Vec::new();
         for file in &self.env_file {
-            lists::add_environment(&mut env, lists::environment_file(file)?);
+            lists::add_env(&mut env, lists::read_env_file(file)?);
         }
-        let own = |name: &str| std::env::var(name).ok();
-        lists::add_environment(&mut env, lists::environment(&self.env, own)?);
+        let lookup_env = |name: &str| std::env::var(name).ok();
+        lists::add_env(&mut env, lists::parse_env(&self.env, lookup_env)?);
         let dns = DnsConfig {
             nameservers: self.dns.clone(),
             search: self.dns_search.clone(),
@@ -180,57 +181,60 @@ impl CreateFlags {
             env,
             groups: self.group.clone(),
             mounts: self.mount.clone(),
-            secrets: lists::each(&self.secret, lists::secret)?,
-            configs: lists::each(&self.config, lists::config)?,
-            hosts: lists::each(&self.host, lists::host)?,
+            secrets: lists::parse_all(&self.secret, lists::parse_secret)?,
+            configs: lists::parse_all(&self.config, lists::parse_config)?,
+            hosts: lists::parse_all(&self.host, lists::parse_host)?,
             dns: (dns != DnsConfig::default()).then_some(dns),
             sysctls: labels::parse(&self.sysctl)?,
-            ulimits: lists::each(&self.ulimit, lists::ulimit)?,
+            ulimits: lists::parse_all(&self.ulimit, lists::parse_ulimit)?,
             ..ContainerSpec::default()
         };
-        check_files(&container)?;
+        check_unique_targets(&container)?;
         Ok(container)
     }
 
     /// Makes the service, shows its id and waits until it runs.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut spec = self.spec()?;
-        self.shared.say_ignored()?;
-        let image = image::image_of(&mut spec).clone();
+        self.shared.warn_ignored_options()?;
+        let image = image::image_mut(&mut spec).clone();
         let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
         let name = spec.annotations.clone().unwrap_or_default().name;
-        let registry_auth =
-            if self.shared.with_registry_auth { registry::auth_for(&image).await? } else { None };
+        let registry_auth = if self.shared.with_registry_auth {
+            registry_auth::auth_for(&image).await?
+        } else {
+            None
+        };
         let request = CreateServiceRequest { spec: Some(spec), registry_auth };
         if self.shared.dry_run {
             dry_run::show(client, Change::CreateService(request)).await?;
             if !pinned {
-                image::warn(&image);
+                image::warn_unpinned(&image);
             }
             return Ok(());
         }
-        let made = ask!(client, create_service, request)?;
+        let response = call!(client, create_service, request)?;
         // The warning comes last, because a refused service does not need it.
         if !pinned {
-            image::warn(&image);
+            image::warn_unpinned(&image);
         }
-        say_warnings(&made.warnings);
-        let service = made.service.unwrap_or_default();
+        print_warnings(&response.warnings);
+        let service = response.service.unwrap_or_default();
         output::line(&service.id)?;
         if self.shared.is_detached() || is_scheduled(&service) {
             return Ok(());
         }
         let options = self.shared.wait_options();
-        progress::wait(client, vec![Goal::converge(&service.id, &name)], options).await
+        progress::wait(client, vec![WaitTarget::converge(&service.id, &name)], options).await
     }
 }
 
 /// Refuses two secrets, configs or mounts with the same path.
-pub fn check_files(container: &ContainerSpec) -> Result<()> {
+pub fn check_unique_targets(container: &ContainerSpec) -> Result<()> {
     let secrets = container.secrets.iter().map(|s| (s.secret_name.as_str(), s.file.as_ref()));
-    lists::unique_targets("secret", secrets)?;
+    lists::ensure_unique_targets("secret", secrets)?;
     let configs = container.configs.iter().map(|c| (c.config_name.as_str(), c.file.as_ref()));
-    lists::unique_targets("config", configs)?;
+    lists::ensure_unique_targets("config", configs)?;
     let mut seen = std::collections::BTreeSet::new();
     match container.mounts.iter().find(|mount| !seen.insert(&mount.target)) {
         Some(mount) => bail!("duplicate mount target: {}", mount.target),

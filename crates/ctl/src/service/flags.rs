@@ -7,8 +7,8 @@ mod health;
 mod job;
 pub mod lists;
 mod policy;
-mod refused;
 mod resources;
+mod unsupported;
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub struct SharedFlags {
     #[command(flatten)]
     job: job::JobFlags,
     #[command(flatten)]
-    refused: refused::RefusedFlags,
+    unsupported: unsupported::UnsupportedFlags,
     /// Number of tasks; of a job: that are to complete
     #[arg(long, value_name = "N")]
     pub replicas: Option<u64>,
@@ -72,7 +72,7 @@ pub struct SharedFlags {
     #[arg(long, value_enum)]
     endpoint_mode: Option<EndpointModeFlag>,
     /// Which task gets a new connection: round-robin (default), random or source-hash
-    #[arg(long, value_name = "POLICY", value_parser = lb_policy)]
+    #[arg(long, value_name = "POLICY", value_parser = parse_lb_policy)]
     lb_policy: Option<LbPolicy>,
     /// Silence after which a TCP connection to the service is reset, as 2h30m; 0 is the default,
     /// five days
@@ -115,31 +115,31 @@ impl SharedFlags {
     }
 
     /// Whether none of the flags changes a spec.
-    pub fn is_only_about_waiting(&self) -> bool {
+    pub fn has_no_spec_changes(&self) -> bool {
         let SharedFlags { detach, quiet, dry_run, timeout, .. } = *self;
         *self == SharedFlags { detach, quiet, dry_run, timeout, ..SharedFlags::default() }
     }
 
     /// Warns of log options that have no effect.
-    pub fn say_ignored(&self) -> Result<()> {
+    pub fn warn_ignored_options(&self) -> Result<()> {
         let name = self.log_driver.clone().unwrap_or_default();
         let driver = LogDriver { name, options: labels::parse(&self.log_opt)? };
-        for option in log_driver::without_effect(&driver) {
-            crate::output::note(format_args!("--log-opt {option} is ignored"));
+        for option in log_driver::ignored_options(&driver) {
+            crate::output::diagnostic(format_args!("--log-opt {option} is ignored"));
         }
         Ok(())
     }
 
     /// Writes the given flags into `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
-        self.refused.check()?;
+        self.unsupported.check()?;
         self.apply_mode(spec)?;
         self.job.apply(spec)?;
         if let Some(rule) = &self.autoscale {
             spec.autoscale = rule.0;
         }
         spec.priority = self.priority.unwrap_or(spec.priority);
-        let task = task_of(spec);
+        let task = task_mut(spec);
         self.resources.apply(task);
         self.restart.apply(task);
         task.singleton = self.singleton.unwrap_or(task.singleton);
@@ -149,7 +149,7 @@ impl SharedFlags {
         } else if !self.log_opt.is_empty() {
             bail!("--log-opt needs --log-driver");
         }
-        let container = container_of(task);
+        let container = container_mut(task);
         self.container.apply(container)?;
         self.health.apply(container)?;
         self.update.apply(&mut spec.update);
@@ -177,12 +177,12 @@ impl SharedFlags {
         {
             bail!("replicas can only be used with replicated or replicated-job mode");
         }
-        let Some(most) = self.replicas_max_per_node else { return Ok(()) };
+        let Some(max) = self.replicas_max_per_node else { return Ok(()) };
         use service_spec::Mode::{Replicated, ReplicatedJob};
         if !matches!(spec.mode, Some(Replicated(_) | ReplicatedJob(_))) {
             bail!("replicas-max-per-node can only be used with replicated or replicated-job mode");
         }
-        task_of(spec).placement.get_or_insert_default().max_replicas = most;
+        task_mut(spec).placement.get_or_insert_default().max_replicas = max;
         Ok(())
     }
 }
@@ -204,7 +204,7 @@ pub fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> bool {
 }
 
 /// A value of `--lb-policy`.
-fn lb_policy(text: &str) -> Result<LbPolicy> {
+fn parse_lb_policy(text: &str) -> Result<LbPolicy> {
     match text {
         "round-robin" => Ok(LbPolicy::RoundRobin),
         "random" => Ok(LbPolicy::Random),
@@ -218,12 +218,12 @@ fn lb_policy(text: &str) -> Result<LbPolicy> {
 }
 
 /// The spec's task, created if missing.
-pub fn task_of(spec: &mut ServiceSpec) -> &mut TaskSpec {
+pub fn task_mut(spec: &mut ServiceSpec) -> &mut TaskSpec {
     spec.task.get_or_insert_default()
 }
 
 /// The task's container, created if missing.
-pub fn container_of(task: &mut TaskSpec) -> &mut ContainerSpec {
+pub fn container_mut(task: &mut TaskSpec) -> &mut ContainerSpec {
     task.container.get_or_insert_default()
 }
 

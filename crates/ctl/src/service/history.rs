@@ -12,7 +12,7 @@ use crate::age::ago;
 use crate::client::Client;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::tasks::without_digest;
-use swarm_docker_json::history::{Version, versions};
+use swarm_docker_types::history::{Version, versions};
 
 const COLUMNS: &[Column] =
     &[("VERSION", "Version"), ("SINCE", "Since"), ("IMAGE", "Image"), ("CHANGED", "Changed")];
@@ -37,7 +37,7 @@ impl HistoryFlags {
 }
 
 fn rows(service: &Service, now: SystemTime) -> Vec<Value> {
-    let shown = |version: &Version<'_>| {
+    let to_row = |version: &Version<'_>| {
         let image = version.spec.container().map_or("", |container| &container.image);
         json!({
             "Version": version.number,
@@ -46,7 +46,7 @@ fn rows(service: &Service, now: SystemTime) -> Vec<Value> {
             "Changed": version.changed.join(", "),
         })
     };
-    versions(service).iter().map(shown).collect()
+    versions(service).iter().map(to_row).collect()
 }
 
 #[cfg(test)]
@@ -55,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    fn with(image: &str, env: &[&str]) -> Option<ServiceSpec> {
+    fn spec_with(image: &str, env: &[&str]) -> Option<ServiceSpec> {
         let env = env.iter().map(|e| (*e).to_owned()).collect();
         let container = ContainerSpec { image: image.into(), env, ..ContainerSpec::default() };
         let task = TaskSpec { container: Some(container), ..TaskSpec::default() };
@@ -63,10 +63,11 @@ mod tests {
     }
 
     #[test]
-    fn every_version_is_shown_with_what_changed_the_present_one_first() {
-        let former = |number, spec| Revision { number, spec, replaced_at: None };
-        let history = vec![former(4, with("web:1", &[])), former(5, with("web:2", &[]))];
-        let service = Service { spec: with("web:3", &["A=1"]), history, ..Service::default() };
+    fn lists_versions_newest_first_with_changes() {
+        let revision = |number, spec| Revision { number, spec, replaced_at: None };
+        let history =
+            vec![revision(4, spec_with("web:1", &[])), revision(5, spec_with("web:2", &[]))];
+        let service = Service { spec: spec_with("web:3", &["A=1"]), history, ..Service::default() };
         let rows = rows(&service, SystemTime::UNIX_EPOCH);
         let cells: Vec<String> = rows
             .iter()

@@ -4,36 +4,36 @@ use anyhow::Result;
 use swarm_api::image::ImageRef;
 use swarm_api::{ErrorReason, Platform, ResolveImageRequest, ResolveImageResponse, ServiceSpec};
 
-use super::flags::{container_of, task_of};
-use crate::client::{Client, local};
-use crate::{output, registry};
+use super::flags::{container_mut, task_mut};
+use crate::client::{Client, local_response};
+use crate::{output, registry_auth};
 
 /// An image with its digest and platforms, from its registry or the connected node.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Pinned {
+pub struct PinnedImage {
     reference: String,
     platforms: Vec<Platform>,
 }
 
-impl From<ResolveImageResponse> for Pinned {
+impl From<ResolveImageResponse> for PinnedImage {
     fn from(response: ResolveImageResponse) -> Self {
         Self { reference: response.pinned, platforms: response.platforms }
     }
 }
 
-impl Pinned {
+impl PinnedImage {
     /// The image as a stored spec has it.
-    pub fn of(spec: &ServiceSpec) -> Option<Self> {
+    pub fn from_spec(spec: &ServiceSpec) -> Option<Self> {
         let task = spec.task.as_ref()?;
         let reference = task.container.as_ref()?.image.clone();
         let platforms = task.placement.as_ref().map(|p| p.platforms.clone()).unwrap_or_default();
-        Some(Pinned { reference, platforms })
+        Some(PinnedImage { reference, platforms })
     }
 
     /// Writes reference and platforms into `spec`.
-    pub fn write(&self, spec: &mut ServiceSpec) {
-        let task = task_of(spec);
-        container_of(task).image.clone_from(&self.reference);
+    pub fn apply(&self, spec: &mut ServiceSpec) {
+        let task = task_mut(spec);
+        container_mut(task).image.clone_from(&self.reference);
         if !self.platforms.is_empty() || task.placement.is_some() {
             task.placement.get_or_insert_default().platforms.clone_from(&self.platforms);
         }
@@ -41,47 +41,54 @@ impl Pinned {
 }
 
 /// The image of a spec, for changes.
-pub fn image_of(spec: &mut ServiceSpec) -> &mut String {
-    &mut container_of(task_of(spec)).image
+pub fn image_mut(spec: &mut ServiceSpec) -> &mut String {
+    &mut container_mut(task_mut(spec)).image
 }
 
 /// Resolves `image` to a digest. Returns `None` if that fails, because the nodes may still reach its registry. Returns an error
 /// if this client is not allowed to use the image.
-pub async fn look_up(client: &Client, image: &str) -> Result<Option<Pinned>> {
-    let auth = registry::auth_if_any(image).await;
+pub async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
+    let auth = registry_auth::try_auth_for(image).await;
     let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
     match client.images().resolve_image(request).await {
-        Err(status) if ErrorReason::of(&status) == ErrorReason::ImageDenied => local(Err(status)),
+        Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
+            local_response(Err(status))
+        }
         response => Ok(response.ok().map(|response| response.into_inner().into())),
     }
 }
 
 /// Resolves `image` among the images of the connected node, without contacting a registry.
-pub async fn look_up_local(client: &Client, image: &str) -> Option<Pinned> {
+pub async fn resolve_local(client: &Client, image: &str) -> Option<PinnedImage> {
     let request = ResolveImageRequest { reference: image.to_owned(), auth: None, local_only: true };
     Some(client.images().resolve_image(request).await.ok()?.into_inner().into())
 }
 
 /// Like [`look_up`], for an update of `service`. The service keeps its image if that has the same name and this client would not
 /// be allowed to select it.
-pub async fn look_up_for(client: &Client, service: &str, image: &str) -> Result<Option<Pinned>> {
-    let denied = match look_up(client, image).await {
+pub async fn resolve_for_update(
+    client: &Client,
+    service: &str,
+    image: &str,
+) -> Result<Option<PinnedImage>> {
+    let denied = match resolve(client, image).await {
         Err(denied) => denied,
-        found => return found,
+        result => return result,
     };
-    let wanted = ImageRef::parse(image)?;
-    let is_same = |current: &Pinned| {
+    let requested = ImageRef::parse(image)?;
+    let is_same = |current: &PinnedImage| {
         ImageRef::parse(&current.reference).is_ok_and(|current| {
-            current == wanted || ImageRef { digest: None, ..current } == wanted
+            current == requested || ImageRef { digest: None, ..current } == requested
         })
     };
-    let current = super::find(client, service).await?.spec.as_ref().and_then(Pinned::of);
+    let current =
+        super::find(client, service).await?.spec.as_ref().and_then(PinnedImage::from_spec);
     current.filter(is_same).map(Some).ok_or(denied)
 }
 
 /// Prints Docker's warning about an image without digest.
-pub fn warn(image: &str) {
-    output::note(format_args!(
+pub fn warn_unpinned(image: &str) {
+    output::diagnostic(format_args!(
         "image {image} could not be accessed on a registry to record\nits digest. Each node will \
          access {image} independently,\npossibly leading to different nodes running \
          different\nversions of the image.\n"
@@ -91,18 +98,18 @@ pub fn warn(image: &str) {
 /// Pins the image of `spec` and returns whether that succeeded. Otherwise the image gets at least its tag, and the caller
 /// warns the user.
 pub async fn pin(client: &Client, spec: &mut ServiceSpec) -> Result<bool> {
-    let image = image_of(spec).clone();
-    let pinned = look_up(client, &image).await?;
+    let image = image_mut(spec).clone();
+    let pinned = resolve(client, &image).await?;
     match &pinned {
-        Some(pinned) => pinned.write(spec),
-        None => tag(spec),
+        Some(pinned) => pinned.apply(spec),
+        None => add_default_tag(spec),
     }
     Ok(pinned.is_some())
 }
 
 /// Adds `:latest` to an image without tag.
-pub fn tag(spec: &mut ServiceSpec) {
-    let image = image_of(spec);
+pub fn add_default_tag(spec: &mut ServiceSpec) {
+    let image = image_mut(spec);
     if let Ok(parsed) = ImageRef::parse(image) {
         *image = parsed.familiar();
     }
@@ -113,19 +120,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pinned_image_is_written_with_its_platforms() {
+    fn pinned_image_round_trips_with_platforms() {
         let platform = Platform { architecture: "amd64".into(), os: "linux".into() };
-        let pinned = Pinned { reference: "web:1@sha256:0".into(), platforms: vec![platform] };
+        let pinned = PinnedImage { reference: "web:1@sha256:0".into(), platforms: vec![platform] };
         let mut spec = ServiceSpec::default();
-        pinned.write(&mut spec);
-        assert_eq!(Pinned::of(&spec), Some(pinned));
+        pinned.apply(&mut spec);
+        assert_eq!(PinnedImage::from_spec(&spec), Some(pinned));
     }
 
     #[test]
-    fn an_image_without_tag_gets_one() {
+    fn untagged_image_defaults_to_latest() {
         let mut spec = ServiceSpec::default();
-        *image_of(&mut spec) = "web".into();
-        tag(&mut spec);
-        assert_eq!(image_of(&mut spec), "web:latest");
+        *image_mut(&mut spec) = "web".into();
+        add_default_tag(&mut spec);
+        assert_eq!(image_mut(&mut spec), "web:latest");
     }
 }

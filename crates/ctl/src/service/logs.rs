@@ -3,9 +3,9 @@
 //!
 //! [`reading`] reads and shows it, also for `stack logs`; [`names`] says whose a line is, and [`lines`] puts them in order.
 
-mod lines;
-mod names;
-mod reading;
+mod buffer;
+mod prefix;
+mod reader;
 
 use std::time::SystemTime;
 
@@ -15,10 +15,10 @@ use swarm_api::{GetTaskRequest, LogOptions, LogSelector, Service, TaskSpec};
 
 use super::find;
 use crate::age::parse_since;
-use crate::client::{Client, ask};
-use crate::failure::is_not_found;
+use crate::client::{Client, call};
+use crate::error::is_not_found;
 
-pub use reading::{Source, read};
+pub use reader::{LogSource, read};
 
 /// Flags of `service logs`.
 #[derive(Args, Debug, Default)]
@@ -67,7 +67,7 @@ pub struct ReadFlags {
 impl ReadFlags {
     /// What the managers are asked for.
     pub fn options(&self) -> Result<LogOptions> {
-        crate::failure::refuse("--details", self.details)?;
+        crate::error::reject_unsupported("--details", self.details)?;
         let tail = match self.tail.as_str() {
             "all" => -1,
             number => match number.parse::<i64>() {
@@ -77,8 +77,8 @@ impl ReadFlags {
         };
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
-        let (follow, replaced) = (self.follow, self.all);
-        Ok(LogOptions { follow, tail, since, replaced, ..LogOptions::default() })
+        let (follow, include_replaced) = (self.follow, self.all);
+        Ok(LogOptions { follow, tail, since, include_replaced, ..LogOptions::default() })
     }
 }
 
@@ -90,12 +90,12 @@ impl LogsFlags {
         if tty && !self.read.raw {
             bail!("tty service logs only supported with --raw");
         }
-        read(client, &self.read, options, Source { selector, ..Source::default() }).await
+        read(client, &self.read, options, LogSource { selector, ..LogSource::default() }).await
     }
 }
 
 /// Whether the tasks of a service have a terminal.
-pub fn has_terminal(service: &Service) -> bool {
+pub fn has_tty(service: &Service) -> bool {
     is_tty(service.task_spec())
 }
 
@@ -107,16 +107,16 @@ fn is_tty(task: Option<&TaskSpec>) -> bool {
 async fn select(client: &Client, reference: &str) -> Result<(LogSelector, bool)> {
     match find(client, reference).await {
         Ok(service) => {
-            let tty = has_terminal(&service);
+            let tty = has_tty(&service);
             let selector = LogSelector { service_ids: vec![service.id], ..LogSelector::default() };
             return Ok((selector, tty));
         }
         Err(error) if is_not_found(&error) => {}
         Err(error) => return Err(error),
     }
-    match ask!(client, get_task, GetTaskRequest { task: reference.to_owned() }) {
-        Ok(answer) => {
-            let task = answer.task.unwrap_or_default();
+    match call!(client, get_task, GetTaskRequest { task: reference.to_owned() }) {
+        Ok(response) => {
+            let task = response.task.unwrap_or_default();
             let selector = LogSelector { task_ids: vec![task.id], ..LogSelector::default() };
             Ok((selector, is_tty(task.spec.as_deref())))
         }
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tail_is_a_number_or_all() {
+    fn tail_accepts_number_or_all() {
         let tail = |t: &str| ReadFlags { tail: t.into(), ..ReadFlags::default() }.options();
         assert_eq!(tail("all").unwrap().tail, -1);
         assert_eq!(tail("5").unwrap().tail, 5);

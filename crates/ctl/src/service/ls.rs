@@ -5,13 +5,13 @@ use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::object::Stored;
 use swarm_api::{ListServicesRequest, Service, ServiceCounts, ServiceSpec};
-use swarm_docker_json::words::{mode, ports};
+use swarm_docker_types::display::{mode, ports};
 
-use crate::client::{Client, ask};
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::client::{Client, call};
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 use crate::tasks::without_digest;
 
 const COLUMNS: &[Column] = &[
@@ -24,7 +24,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Keys by which services are filtered.
-pub const FILTERS: Keys = Keys(&[
+pub const FILTERS: FilterKeys = FilterKeys(&[
     ("id", &[]),
     ("label", &[]),
     ("mode", &["replicated", "global", "replicated-job", "global-job"]),
@@ -54,26 +54,26 @@ pub async fn print(
     client: &Client,
     filter: &[Filter],
     list: &ListFlags,
-    keep: impl Fn(&Service) -> bool,
+    predicate: impl Fn(&Service) -> bool,
 ) -> Result<usize> {
     let filters = FilterSet::from(filter);
     let request = ListServicesRequest {
         filters: filters.request(),
-        without_history: true,
+        omit_history: true,
         ..ListServicesRequest::default()
     };
-    let answer = ask!(client, list_services, request)?;
-    let mut services = answer.services;
+    let response = call!(client, list_services, request)?;
+    let mut services = response.services;
     services.retain(|s| {
-        keep(s)
-            && filters.allows("mode", |wanted| wanted == s.mode_name())
+        predicate(s)
+            && filters.allows("mode", |mode_name| mode_name == s.mode_name())
             // Plugins run in no service here.
             && filters.allows("runtime", |runtime| runtime == "container")
             && filters.labels_match("label", s.labels())
     });
-    services.sort_by(|a, b| natural(a.spec_name(), b.spec_name()));
-    let row_of = |s: &Service| row(s, answer.counts.get(&s.id));
-    let rows: Vec<Value> = services.iter().map(row_of).collect();
+    services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
+    let to_row = |s: &Service| row(s, response.counts.get(&s.id));
+    let rows: Vec<Value> = services.iter().map(to_row).collect();
     let count = rows.len();
     Listing { columns: COLUMNS, rows, key: "ID" }.print(list)?;
     Ok(count)
@@ -89,7 +89,7 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Value {
         "Replicas": replicas(service, counts),
         "Image": without_digest(image),
         "Ports": ports(service.endpoint.as_ref().map_or(&[], |e| &e.ports)),
-        "Labels": labels::joined(service.labels()),
+        "Labels": labels::join(service.labels()),
     })
 }
 
@@ -97,13 +97,13 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Value {
 pub fn replicas(service: &Service, counts: Option<&ServiceCounts>) -> String {
     let counts = counts.cloned().unwrap_or_default();
     let placement = service.task_spec().and_then(|task| task.placement.as_ref());
-    let most = placement.map_or(0, |p| p.max_replicas);
+    let max_per_node = placement.map_or(0, |p| p.max_replicas);
     let mut text = format!("{}/{}", counts.running, counts.desired);
-    if most > 0 {
-        text += &format!(" (max {most} per node)");
+    if max_per_node > 0 {
+        text += &format!(" (max {max_per_node} per node)");
     }
     if service.is_job() {
-        text += &format!(" ({}/{} completed)", counts.completed, counts.to_complete);
+        text += &format!(" ({}/{} completed)", counts.completed, counts.total_completions);
     }
     text
 }
@@ -113,8 +113,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_are_running_of_desired() {
-        let counts = ServiceCounts { running: 1, desired: 3, completed: 7, to_complete: 10 };
+    fn formats_running_and_desired_replicas() {
+        let counts = ServiceCounts { running: 1, desired: 3, completed: 7, total_completions: 10 };
         assert_eq!(replicas(&Service::default(), Some(&counts)), "1/3");
         let mode = Some(swarm_api::service_spec::Mode::ReplicatedJob(Default::default()));
         let spec = Some(ServiceSpec { mode, ..Default::default() });

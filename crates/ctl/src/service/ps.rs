@@ -6,7 +6,7 @@ use swarm_api::ListTasksRequest;
 
 use super::find;
 use crate::client::Client;
-use crate::failure::{is_not_found, join};
+use crate::error::{is_not_found, join_errors};
 use crate::tasks::{self, TaskFlags};
 
 /// Flags of `service ps`.
@@ -34,8 +34,8 @@ impl PsFlags {
         }
         if !service_ids.is_empty() {
             let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
-            tasks::show(client, &self.tasks, request).await?;
+            tasks::print_tasks(client, &self.tasks, request).await?;
         }
-        join(errors)
+        join_errors(errors)
     }
 }

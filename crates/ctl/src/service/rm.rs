@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveServiceRequest;
 
-use crate::client::{Client, ask};
-use crate::failure::join;
+use crate::client::{Client, call};
+use crate::error::join_errors;
 use crate::output;
 
 /// Arguments of `service rm`.
@@ -21,11 +21,11 @@ impl RmFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for service in self.services {
-            match ask!(client, remove_service, RemoveServiceRequest { service: service.clone() }) {
+            match call!(client, remove_service, RemoveServiceRequest { service: service.clone() }) {
                 Ok(_) => output::line(service)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

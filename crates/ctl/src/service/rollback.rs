@@ -4,11 +4,11 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{Service, UpdateServiceRequest};
 
-use super::{Edited, find, is_scheduled, say_warnings};
-use crate::client::{Client, ask};
+use super::{UpdateResult, find, is_scheduled, print_warnings};
+use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
 use crate::output;
-use crate::progress::{self, Goal, TimeoutFlag, WaitOptions};
+use crate::progress::{self, TimeoutFlag, WaitOptions, WaitTarget};
 use crate::retry::Retry;
 
 /// Flags of `service rollback`.
@@ -55,38 +55,38 @@ pub async fn roll_back(
     detached: bool,
     options: WaitOptions,
 ) -> Result<()> {
-    let Edited { service, warnings } = begin(client, reference, to).await?;
-    say_warnings(&warnings);
+    let UpdateResult { service, warnings } = start(client, reference, to).await?;
+    print_warnings(&warnings);
     output::line(reference)?;
     if detached || is_scheduled(&service) {
         return Ok(());
     }
-    let goal = Goal::roll_back(&service.id, service.spec_name());
-    progress::wait(client, vec![goal], options).await
+    let target = WaitTarget::roll_back(&service.id, service.spec_name());
+    progress::wait(client, vec![target], options).await
 }
 
 /// Has the managers roll a service back.
-pub async fn begin(client: &Client, reference: &str, to: u64) -> Result<Edited> {
+pub async fn start(client: &Client, reference: &str, to: u64) -> Result<UpdateResult> {
     let mut service = find(client, reference).await?;
-    let mut retry = Retry::begin();
+    let mut retry = Retry::new();
     loop {
-        match ask!(client, update_service, request(&service, to)?) {
-            Ok(answer) => {
-                let service = answer.service.unwrap_or(service);
-                return Ok(Edited { service, warnings: answer.warnings });
+        match call!(client, update_service, request(&service, to)?) {
+            Ok(response) => {
+                let service = response.service.unwrap_or(service);
+                return Ok(UpdateResult { service, warnings: response.warnings });
             }
-            Err(error) => retry.next(error, format_args!("service {reference}")).await?,
+            Err(error) => retry.backoff(error, format_args!("service {reference}")).await?,
         }
-        let now = find(client, reference).await?;
+        let current = find(client, reference).await?;
         // A change of the spec by somebody else must not be undone unseen. Other changes only concern the progress of an
         // update.
-        if now.spec != service.spec {
+        if current.spec != service.spec {
             bail!(
                 "somebody else has just changed service {reference}: look at 'swarmctl service \
                  history {reference}', then run the command again"
             );
         }
-        service = now;
+        service = current;
     }
 }
 

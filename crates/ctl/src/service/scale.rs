@@ -5,12 +5,12 @@ use clap::Args;
 use swarm_api::{Service, ServiceSpec};
 
 use super::flags::set_replicas;
-use super::{edit, edited, is_scheduled, say_warnings};
+use super::{edit, is_scheduled, prepare_update, print_warnings};
 use crate::client::Client;
 use crate::dry_run::{self, Change};
-use crate::failure::join;
+use crate::error::join_errors;
 use crate::output;
-use crate::progress::{self, Goal, TimeoutFlag};
+use crate::progress::{self, TimeoutFlag, WaitTarget};
 
 /// Flags of `service scale`.
 #[derive(Args, Debug)]
@@ -42,44 +42,46 @@ impl ScaleFlags {
         if self.dry_run {
             let mut changes = Vec::new();
             for (reference, replicas) in &self.services {
-                let (_, request) = edited(client, reference, |spec| set(spec, *replicas)).await?;
+                let (_, request) =
+                    prepare_update(client, reference, |spec| apply_replicas(spec, *replicas))
+                        .await?;
                 changes.push(Change::UpdateService(request));
             }
-            return dry_run::show(client, dry_run::all(changes)).await;
+            return dry_run::show(client, dry_run::batch(changes)).await;
         }
-        let (mut goals, mut errors) = (Vec::new(), Vec::new());
+        let (mut targets, mut errors) = (Vec::new(), Vec::new());
         for (reference, replicas) in &self.services {
             match scale(client, reference, *replicas).await {
                 Ok(service) => {
                     output::line(format_args!("{reference} scaled to {replicas}"))?;
                     if !is_scheduled(&service) {
-                        goals.push(Goal::converge(&service.id, service.spec_name()));
+                        targets.push(WaitTarget::converge(&service.id, service.spec_name()));
                     }
                 }
                 Err(error) => errors.push(error.context(reference.clone())),
             }
         }
         if !self.detach.unwrap_or(false)
-            && !goals.is_empty()
-            && let Err(error) = progress::wait(client, goals, self.timeout.options(false)).await
+            && !targets.is_empty()
+            && let Err(error) = progress::wait(client, targets, self.timeout.options(false)).await
         {
             errors.push(error);
         }
         match errors.len() {
             // A single error keeps its exit code.
             1 => errors.pop().map_or(Ok(()), Err),
-            _ => join(errors),
+            _ => join_errors(errors),
         }
     }
 }
 
 async fn scale(client: &Client, reference: &str, replicas: u64) -> Result<Service> {
-    let edited = edit(client, reference, |spec| set(spec, replicas)).await?;
-    say_warnings(&edited.warnings);
-    Ok(edited.service)
+    let result = edit(client, reference, |spec| apply_replicas(spec, replicas)).await?;
+    print_warnings(&result.warnings);
+    Ok(result.service)
 }
 
-fn set(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
+fn apply_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     if set_replicas(spec, replicas) {
         Ok(())
     } else {
@@ -92,10 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scale_is_a_name_and_a_number() {
+    fn parses_service_and_replica_count() {
         assert_eq!(parse("web=3"), Ok(("web".into(), 3)));
-        for bad in ["web", "web=", "=3", "web=-1", "web=x"] {
-            assert!(parse(bad).is_err(), "{bad}");
+        for invalid in ["web", "web=", "=3", "web=-1", "web=x"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

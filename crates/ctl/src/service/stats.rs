@@ -9,9 +9,9 @@ use swarm_api::ListServicesRequest;
 
 use super::find;
 use super::ls::replicas;
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::listing::{Column, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 use crate::usage::UsageFlags;
 
 const COLUMNS: &[Column] = &[
@@ -21,7 +21,7 @@ const COLUMNS: &[Column] = &[
     ("MEM USAGE", "MemUsage"),
     ("NET I/O", "NetIO"),
 ];
-const OVER_TIME: &[Column] = &[
+const HISTORY_COLUMNS: &[Column] = &[
     ("NAME", "Name"),
     ("REPLICAS", "Replicas"),
     ("CPU %", "CPUPerc"),
@@ -45,24 +45,24 @@ pub struct StatsFlags {
 impl StatsFlags {
     /// Shows the sums of the services' tasks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut wanted = BTreeSet::new();
+        let mut selected_ids = BTreeSet::new();
         for reference in &self.services {
-            wanted.insert(find(client, reference).await?.id);
+            selected_ids.insert(find(client, reference).await?.id);
         }
-        let request = ListServicesRequest { without_history: true, ..Default::default() };
-        let answer = ask!(client, list_services, request)?;
-        let mut services = answer.services;
-        services.retain(|service| wanted.is_empty() || wanted.contains(&service.id));
-        services.sort_by(|a, b| natural(a.spec_name(), b.spec_name()));
-        let usage = self.usage.ask(client).await?;
+        let request = ListServicesRequest { omit_history: true, ..Default::default() };
+        let response = call!(client, list_services, request)?;
+        let mut services = response.services;
+        services.retain(|service| selected_ids.is_empty() || selected_ids.contains(&service.id));
+        services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
+        let usage = self.usage.fetch(client).await?;
         let rows = services.iter().map(|service| {
-            let mut row = usage.cells(&usage.known.services, &service.id);
+            let mut row = usage.cells(&usage.data.services, &service.id);
             row["ID"] = json!(swarm_api::id::short(&service.id));
             row["Name"] = json!(service.spec_name());
-            row["Replicas"] = json!(replicas(service, answer.counts.get(&service.id)));
+            row["Replicas"] = json!(replicas(service, response.counts.get(&service.id)));
             row
         });
-        let columns = if self.usage.is_over_time() { OVER_TIME } else { COLUMNS };
+        let columns = if self.usage.has_history() { HISTORY_COLUMNS } else { COLUMNS };
         Listing { columns, rows: rows.collect(), key: "ID" }.print(&self.usage.list)
     }
 }

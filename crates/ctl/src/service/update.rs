@@ -8,14 +8,16 @@ use swarm_api::{
     TaskSpec,
 };
 
-use super::create::check_files;
-use super::flags::{SharedFlags, container_of, lists, task_of};
-use super::image::{self, image_of};
-use super::{Edited, edit_with_auth, edited, find, is_scheduled, rollback, say_warnings};
-use crate::client::{Client, ask};
+use super::create::check_unique_targets;
+use super::flags::{SharedFlags, container_mut, lists, task_mut};
+use super::image::{self, image_mut};
+use super::{
+    UpdateResult, edit_with_auth, find, is_scheduled, prepare_update, print_warnings, rollback,
+};
+use crate::client::{Client, call};
 use crate::dry_run::{self, Change};
-use crate::progress::{self, Goal};
-use crate::{output, registry};
+use crate::progress::{self, WaitTarget};
+use crate::{output, registry_auth};
 
 /// Flags of `service update`. All `--X-add` and `--X-rm` are repeatable.
 #[derive(Args, Debug, Default)]
@@ -35,7 +37,7 @@ pub struct UpdateFlags {
     #[command(flatten)]
     lists: ListFlags,
     #[command(flatten)]
-    more: MoreListFlags,
+    advanced: AdvancedListFlags,
     #[command(flatten)]
     shared: SharedFlags,
     /// Service
@@ -104,7 +106,7 @@ struct ListFlags {
 
 /// Lists that people change rarely.
 #[derive(Args, Debug, Default, PartialEq)]
-struct MoreListFlags {
+struct AdvancedListFlags {
     /// Add a placement preference
     #[arg(long, value_name = "PREFERENCE")]
     placement_pref_add: Vec<String>,
@@ -163,79 +165,93 @@ struct MoreListFlags {
 
 impl ListFlags {
     fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
-        let own = &mut spec.annotations.get_or_insert_default().labels;
-        lists::change_map(own, &self.label_add, &self.label_rm)?;
+        let service_labels = &mut spec.annotations.get_or_insert_default().labels;
+        lists::update_map(service_labels, &self.label_add, &self.label_rm)?;
         if !self.publish_add.is_empty() || !self.publish_rm.is_empty() {
             let ports = &mut spec.endpoint.get_or_insert_default().ports;
-            lists::change_ports(ports, &self.publish_add, &self.publish_rm)?;
+            lists::update_ports(ports, &self.publish_add, &self.publish_rm)?;
         }
-        let task = task_of(spec);
+        let task = task_mut(spec);
         if !self.constraint_add.is_empty() || !self.constraint_rm.is_empty() {
             for constraint in &self.constraint_add {
                 Constraint::parse_satisfiable(constraint)?;
             }
             let placement: &mut Placement = task.placement.get_or_insert_default();
-            lists::change(&mut placement.constraints, &self.constraint_add, &self.constraint_rm);
+            lists::update_list(
+                &mut placement.constraints,
+                &self.constraint_add,
+                &self.constraint_rm,
+            );
         }
-        self.container(container_of(task))
+        self.apply_container(container_mut(task))
     }
 
-    fn container(&self, container: &mut ContainerSpec) -> Result<()> {
-        let labels = &mut container.labels;
-        lists::change_map(labels, &self.container_label_add, &self.container_label_rm)?;
-        lists::remove_environment(&mut container.env, &self.env_rm);
-        let own = |name: &str| std::env::var(name).ok();
-        let added = lists::environment(&self.env_add, own)?;
-        lists::add_environment(&mut container.env, added);
-        container.mounts.retain(|m| {
+    fn apply_container(&self, apply_container: &mut ContainerSpec) -> Result<()> {
+        let labels = &mut apply_container.labels;
+        lists::update_map(labels, &self.container_label_add, &self.container_label_rm)?;
+        lists::remove_env(&mut apply_container.env, &self.env_rm);
+        let lookup_env = |name: &str| std::env::var(name).ok();
+        let added = lists::parse_env(&self.env_add, lookup_env)?;
+        lists::add_env(&mut apply_container.env, added);
+        apply_container.mounts.retain(|m| {
             !self.mount_rm.contains(&m.target)
                 && !self.mount_add.iter().any(|new| new.target == m.target)
         });
-        container.mounts.extend(self.mount_add.iter().cloned());
-        let gone = |name: &str, id: &str, rm: &[String]| rm.iter().any(|r| r == name || r == id);
-        container.secrets.retain(|s| !gone(&s.secret_name, &s.secret_id, &self.secret_rm));
-        container.secrets.extend(lists::each(&self.secret_add, lists::secret)?);
-        container.configs.retain(|c| !gone(&c.config_name, &c.config_id, &self.config_rm));
-        container.configs.extend(lists::each(&self.config_add, lists::config)?);
-        check_files(container)
+        apply_container.mounts.extend(self.mount_add.iter().cloned());
+        let is_removed =
+            |name: &str, id: &str, rm: &[String]| rm.iter().any(|r| r == name || r == id);
+        apply_container
+            .secrets
+            .retain(|s| !is_removed(&s.secret_name, &s.secret_id, &self.secret_rm));
+        apply_container.secrets.extend(lists::parse_all(&self.secret_add, lists::parse_secret)?);
+        apply_container
+            .configs
+            .retain(|c| !is_removed(&c.config_name, &c.config_id, &self.config_rm));
+        apply_container.configs.extend(lists::parse_all(&self.config_add, lists::parse_config)?);
+        check_unique_targets(apply_container)
     }
 }
 
-impl MoreListFlags {
+impl AdvancedListFlags {
     fn apply(&self, task: &mut TaskSpec) -> Result<()> {
         if !self.placement_pref_add.is_empty() || !self.placement_pref_rm.is_empty() {
             let placement = task.placement.get_or_insert_default();
-            let added = lists::each(&self.placement_pref_add, lists::preference)?;
-            let removed = lists::each(&self.placement_pref_rm, lists::preference)?;
-            lists::change(&mut placement.preferences, &added, &removed);
+            let added = lists::parse_all(&self.placement_pref_add, lists::parse_preference)?;
+            let removed = lists::parse_all(&self.placement_pref_rm, lists::parse_preference)?;
+            lists::update_list(&mut placement.preferences, &added, &removed);
         }
-        self.generic(task)?;
-        let container = container_of(task);
-        lists::change(&mut container.groups, &self.group_add, &self.group_rm);
+        self.apply_generic_resources(task)?;
+        let container = container_mut(task);
+        lists::update_list(&mut container.groups, &self.group_add, &self.group_rm);
         lists::remove_hosts(&mut container.hosts, &self.host_rm);
-        lists::change(&mut container.hosts, &lists::each(&self.host_add, lists::host)?, &[]);
-        lists::change_map(&mut container.sysctls, &self.sysctl_add, &self.sysctl_rm)?;
-        let ulimits = lists::each(&self.ulimit_add, lists::ulimit)?;
-        lists::change_ulimits(&mut container.ulimits, ulimits, &self.ulimit_rm);
+        lists::update_list(
+            &mut container.hosts,
+            &lists::parse_all(&self.host_add, lists::parse_host)?,
+            &[],
+        );
+        lists::update_map(&mut container.sysctls, &self.sysctl_add, &self.sysctl_rm)?;
+        let ulimits = lists::parse_all(&self.ulimit_add, lists::parse_ulimit)?;
+        lists::update_ulimits(&mut container.ulimits, ulimits, &self.ulimit_rm);
         let mut dns: DnsConfig = container.dns.take().unwrap_or_default();
-        lists::change(&mut dns.nameservers, &self.dns_add, &self.dns_rm);
-        lists::change(&mut dns.options, &self.dns_option_add, &self.dns_option_rm);
-        lists::change(&mut dns.search, &self.dns_search_add, &self.dns_search_rm);
+        lists::update_list(&mut dns.nameservers, &self.dns_add, &self.dns_rm);
+        lists::update_list(&mut dns.options, &self.dns_option_add, &self.dns_option_rm);
+        lists::update_list(&mut dns.search, &self.dns_search_add, &self.dns_search_rm);
         container.dns = (dns != DnsConfig::default()).then_some(dns);
         Ok(())
     }
 
-    fn generic(&self, task: &mut TaskSpec) -> Result<()> {
+    fn apply_generic_resources(&self, task: &mut TaskSpec) -> Result<()> {
         if self.generic_resource_add.is_empty() && self.generic_resource_rm.is_empty() {
             return Ok(());
         }
-        let kept = task.resources.get_or_insert_default().reservations.get_or_insert_default();
+        let reservations =
+            task.resources.get_or_insert_default().reservations.get_or_insert_default();
         for flag in &self.generic_resource_add {
             let new = swarm_api::resource::parse_generic(flag)?;
-            kept.generic.retain(|old| old.kind != new.kind);
-            kept.generic.push(new);
+            reservations.generic.retain(|old| old.kind != new.kind);
+            reservations.generic.push(new);
         }
-        kept.generic.retain(|old| !self.generic_resource_rm.contains(&old.kind));
+        reservations.generic.retain(|old| !self.generic_resource_rm.contains(&old.kind));
         Ok(())
     }
 }
@@ -244,17 +260,17 @@ impl UpdateFlags {
     /// Writes all flags but the networks, whose names the manager must resolve first, into `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.lists.apply(spec)?;
-        let task = task_of(spec);
-        self.more.apply(task)?;
+        let task = task_mut(spec);
+        self.advanced.apply(task)?;
         if self.force {
             task.force_update += 1;
         }
         if let Some(args) = &self.args {
-            container_of(task).args = super::words("--args", args)?;
+            container_mut(task).args = super::split_command("--args", args)?;
         }
         if let Some(image) = &self.image {
             swarm_api::image::ImageRef::parse(image)?;
-            image_of(spec).clone_from(image);
+            image_mut(spec).clone_from(image);
         }
         self.shared.apply(spec)
     }
@@ -262,8 +278,8 @@ impl UpdateFlags {
     /// Whether `--rollback` has no other flags beside it.
     pub fn is_only_rollback(&self) -> bool {
         self.lists == ListFlags::default()
-            && self.more == MoreListFlags::default()
-            && self.shared.is_only_about_waiting()
+            && self.advanced == AdvancedListFlags::default()
+            && self.shared.has_no_spec_changes()
             && self.image.is_none()
             && self.args.is_none()
             && !self.force
@@ -278,10 +294,10 @@ impl UpdateFlags {
             Some(image) => image.clone(),
             None => {
                 let mut spec = find(client, &self.service).await?.spec.unwrap_or_default();
-                image_of(&mut spec).clone()
+                image_mut(&mut spec).clone()
             }
         };
-        registry::auth_for(&image).await
+        registry_auth::auth_for(&image).await
     }
 
     /// Changes the service and waits until it runs as asked.
@@ -298,68 +314,68 @@ impl UpdateFlags {
             let detached = self.shared.is_detached();
             return rollback::roll_back(client, &self.service, 0, detached, options).await;
         }
-        self.shared.say_ignored()?;
-        let networks = Networks::resolve(client, &self.lists).await?;
+        self.shared.warn_ignored_options()?;
+        let networks = NetworkChanges::resolve(client, &self.lists).await?;
         let pinned = match &self.image {
             Some(image) if !self.shared.no_resolve_image => {
-                image::look_up_for(client, &self.service, image).await?
+                image::resolve_for_update(client, &self.service, image).await?
             }
             _ => None,
         };
         let change = |spec: &mut ServiceSpec| {
             self.apply(spec)?;
             match &pinned {
-                Some(pinned) => pinned.write(spec),
-                None if self.image.is_some() => image::tag(spec),
+                Some(pinned) => pinned.apply(spec),
+                None if self.image.is_some() => image::add_default_tag(spec),
                 None => {}
             }
-            networks.apply(task_of(spec))
+            networks.apply(task_mut(spec))
         };
         // The warning comes last, because a refused update does not need it.
         let warn = || {
             if let (Some(image), None, false) = (&self.image, &pinned, self.shared.no_resolve_image)
             {
-                image::warn(image);
+                image::warn_unpinned(image);
             }
         };
         if self.shared.dry_run {
-            let (_, request) = edited(client, &self.service, change).await?;
+            let (_, request) = prepare_update(client, &self.service, change).await?;
             dry_run::show(client, Change::UpdateService(request)).await?;
             warn();
             return Ok(());
         }
         let auth = self.registry_auth(client).await?;
-        let Edited { service, warnings } =
+        let UpdateResult { service, warnings } =
             edit_with_auth(client, &self.service, auth, change).await?;
         warn();
-        say_warnings(&warnings);
+        print_warnings(&warnings);
         output::line(&self.service)?;
         // A change of a scheduled job concerns its next run.
         if self.shared.is_detached() || (is_scheduled(&service) && !self.force) {
             return Ok(());
         }
-        let goal = Goal::converge(&service.id, service.spec_name());
-        progress::wait(client, vec![goal], options).await
+        let target = WaitTarget::converge(&service.id, service.spec_name());
+        progress::wait(client, vec![target], options).await
     }
 }
 
 /// Networks of the flags, by id.
-struct Networks {
+struct NetworkChanges {
     added: Vec<swarm_api::NetworkAttachmentConfig>,
     removed: Vec<String>,
 }
 
-impl Networks {
+impl NetworkChanges {
     async fn resolve(client: &Client, flags: &ListFlags) -> Result<Self> {
-        let mut added = lists::each(&flags.network_add, lists::network)?;
+        let mut added = lists::parse_all(&flags.network_add, lists::parse_network)?;
         for network in &mut added {
-            network.target = id_of(client, &network.target).await?;
+            network.target = resolve_network_id(client, &network.target).await?;
         }
         let mut removed = Vec::new();
         for name in &flags.network_rm {
-            removed.push(id_of(client, name).await?);
+            removed.push(resolve_network_id(client, name).await?);
         }
-        Ok(Networks { added, removed })
+        Ok(NetworkChanges { added, removed })
     }
 
     fn apply(&self, task: &mut TaskSpec) -> Result<()> {
@@ -375,12 +391,12 @@ impl Networks {
 }
 
 /// The id that a spec names the network by. Predefined networks are not stored, so their name is used.
-async fn id_of(client: &Client, network: &str) -> Result<String> {
+async fn resolve_network_id(client: &Client, network: &str) -> Result<String> {
     if swarm_api::name::is_node_network(network) {
         return Ok(network.to_owned());
     }
     let request = GetNetworkRequest { network: network.to_owned() };
-    Ok(ask!(client, get_network, request)?.network.unwrap_or_default().id)
+    Ok(call!(client, get_network, request)?.network.unwrap_or_default().id)
 }
 
 #[cfg(test)]
@@ -390,24 +406,25 @@ mod tests {
     use super::*;
 
     /// A file that is gone with its test.
-    struct Temporary(std::path::PathBuf);
+    struct TempFile(std::path::PathBuf);
 
-    impl Drop for Temporary {
+    impl Drop for TempFile {
         fn drop(&mut self) {
             let _ = std::fs::remove_file(&self.0);
         }
     }
 
     #[tokio::test]
-    async fn a_network_that_every_node_has_is_not_looked_up() {
-        let socket = Temporary(std::env::temp_dir().join(swarm_api::id::random_id()));
+    async fn predefined_networks_skip_lookup() {
+        let socket = TempFile(std::env::temp_dir().join(swarm_api::id::random_id()));
         // Nobody answers there.
         let _listener = tokio::net::UnixListener::bind(&socket.0).unwrap();
-        let target = crate::target::Target::at(&format!("unix://{}", socket.0.display()));
+        let target = crate::target::Target::from_host(&format!("unix://{}", socket.0.display()));
         let client = Client::connect(&target).await.unwrap();
         for name in ["host", "bridge", "none"] {
-            let found = tokio::time::timeout(Duration::from_secs(10), id_of(&client, name));
-            assert_eq!(found.await.expect("it asks nobody").unwrap(), name);
+            let lookup =
+                tokio::time::timeout(Duration::from_secs(10), resolve_network_id(&client, name));
+            assert_eq!(lookup.await.expect("it asks nobody").unwrap(), name);
         }
     }
 }

@@ -7,51 +7,52 @@ use swarm_compose::{IMAGE_LABEL, Stack, StackBuild};
 
 use crate::client::Client;
 use crate::engine::Engine;
-use crate::engine::steps::Show;
+use crate::engine::json_progress::ProgressOutput;
 use crate::image::{BuildFlags, push};
 use crate::output;
-use crate::registry::Place;
-use crate::service::image::{image_of, look_up_local};
+use crate::registry_auth::RegistryRef;
+use crate::service::image::{image_mut, resolve_local};
 
 /// Builds what the file says how to build, and writes the results into `specs`, which are in the order of the stack.
-pub async fn images(
+pub async fn build_images(
     client: &Client,
     stack: &Stack,
     specs: &mut [ServiceSpec],
-    is_quiet: bool,
+    quiet: bool,
 ) -> Result<()> {
-    let show = if is_quiet { Show::Nowhere } else { Show::Output };
+    let output_mode = if quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
     for (service, spec) in stack.services.iter().zip(specs) {
         let Some(build) = &service.build else { continue };
-        let image = image_of(spec).clone();
-        let place = Place::if_any(client, &image).await?.map(|place| place.0);
-        let name = place.clone().unwrap_or(image);
+        let image = image_mut(spec).clone();
+        let push_ref =
+            RegistryRef::in_cluster_registry(client, &image).await?.map(|push_ref| push_ref.0);
+        let name = push_ref.clone().unwrap_or(image);
         output::line(format_args!("Building image {name}"))?;
-        let failed = || {
+        let error_context = || {
             let path = format!("services.{}.build", service.key);
-            stack.problem(path, "the image could not be built".to_owned()).to_string()
+            stack.diagnostic(path, "the image could not be built".to_owned()).to_string()
         };
-        flags(build, &name).build(client, show).await.with_context(failed)?;
-        if let Some(place) = &place {
-            push(&Engine::of(client, None), place, show).await?;
+        build_flags(build, &name).build(client, output_mode).await.with_context(error_context)?;
+        if let Some(push_ref) = &push_ref {
+            push(&Engine::new(client, None), push_ref, output_mode).await?;
         }
-        let built = look_up_local(client, &name).await;
-        built.with_context(|| format!("{name} was built, and is not there"))?.write(spec);
+        let built = resolve_local(client, &name).await;
+        built.with_context(|| format!("{name} was built, and is not there"))?.apply(spec);
         // The next deployment compares it with what it has built itself.
-        let pinned = image_of(spec).clone();
+        let pinned = image_mut(spec).clone();
         let annotations = spec.annotations.get_or_insert_default();
         annotations.labels.insert(IMAGE_LABEL.to_owned(), pinned);
     }
     Ok(())
 }
 
-fn flags(build: &StackBuild, name: &str) -> BuildFlags {
+fn build_flags(build: &StackBuild, name: &str) -> BuildFlags {
     let pairs = |(name, value): (&String, &String)| format!("{name}={value}");
     let tags = std::iter::once(name.to_owned()).chain(build.tags.iter().cloned());
     BuildFlags {
         tag: tags.collect(),
         file: Some(build.dockerfile.clone()).filter(|_| build.dockerfile_inline.is_none()),
-        typed: build.dockerfile_inline.clone(),
+        stdin_dockerfile: build.dockerfile_inline.clone(),
         target: build.target.clone(),
         build_arg: build.args.iter().map(pairs).collect(),
         label: build.labels.iter().map(pairs).collect(),
@@ -62,7 +63,7 @@ fn flags(build: &StackBuild, name: &str) -> BuildFlags {
         network: build.network.clone(),
         allow: build.entitlements.clone(),
         add_host: build.extra_hosts.iter().map(|line| line.replacen('=', ":", 1)).collect(),
-        folder: build.context.clone(),
+        context_dir: build.context.clone(),
         ..BuildFlags::default()
     }
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::{environment, report_warnings, sources};
+use super::{environment, read_sources, report_warnings};
 use crate::output;
 
 /// Flags of `stack config`.
@@ -23,9 +23,9 @@ pub struct ConfigFlags {
 impl ConfigFlags {
     /// Prints the merged file. This needs no daemon.
     pub async fn run(self) -> Result<()> {
-        let sources = sources(&self.compose_file).await?;
-        let shown = swarm_compose::render(&sources, &environment(), !self.skip_interpolation)?;
-        report_warnings(&shown.warnings, self.strict)?;
-        Ok(output::raw(shown.text.as_bytes())?)
+        let sources = read_sources(&self.compose_file).await?;
+        let rendered = swarm_compose::render(&sources, &environment(), !self.skip_interpolation)?;
+        report_warnings(&rendered.warnings, self.strict)?;
+        Ok(output::raw(rendered.text.as_bytes())?)
     }
 }

@@ -6,21 +6,22 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::object::Stored;
 use swarm_api::{
-    ChangeServicesRequest, CreateServiceRequest, ListConfigsRequest, ListNetworksRequest,
+    BatchUpdateServicesRequest, CreateServiceRequest, ListConfigsRequest, ListNetworksRequest,
     ListSecretsRequest, ListServicesRequest, ServiceSpec, UpdateServiceRequest,
 };
 use swarm_compose::IMAGE_LABEL;
 
-use super::plan::{self, Existing, Plan};
+use super::plan::{self, ExistingObjects, Plan};
 use super::{
-    build, changes, check_name, environment, obsolete, report_warnings, rotate, sources, validate,
+    build, environment, gc, read_sources, report_warnings, requests, rotate, validate,
+    validate_name,
 };
-use crate::client::{Client, ask};
+use crate::client::{Client, call};
 use crate::dry_run;
-use crate::progress::{self, Goal, TimeoutFlag};
-use crate::service::image::{self, Pinned, image_of};
-use crate::service::say_warnings;
-use crate::{labels, output, registry};
+use crate::progress::{self, TimeoutFlag, WaitTarget};
+use crate::service::image::{self, PinnedImage, image_mut};
+use crate::service::print_warnings;
+use crate::{labels, output, registry_auth};
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 enum ResolveImage {
@@ -81,198 +82,208 @@ impl DeployFlags {
         if let Some(second) = &self.second {
             bail!("one stack is wanted, and its files after -c: -c {} {second}", self.stack);
         }
-        check_name(&self.stack)?;
-        let sources = sources(&self.compose_file).await?;
+        validate_name(&self.stack)?;
+        let sources = read_sources(&self.compose_file).await?;
         let mut stack = match self.isolated {
             true => swarm_compose::load_isolated(&sources, &self.stack)?,
             false => swarm_compose::load(&sources, &environment(), &self.stack)?,
         };
         report_warnings(&stack.warnings, self.strict)?;
-        let existing = existing(client).await?;
-        let versions = obsolete::versions(&stack, &existing);
-        rotate::configs(&mut stack, &existing);
-        rotate::secrets(client, &mut stack, &existing).await?;
-        let plan = plan::make(&stack, &existing, self.prune)?;
+        let existing = fetch_existing(client).await?;
+        let versions = gc::versions(&stack, &existing);
+        rotate::rotate_configs(&mut stack, &existing);
+        rotate::rotate_secrets(client, &mut stack, &existing).await?;
+        let plan = plan::build(&stack, &existing, self.prune)?;
         let mut specs: Vec<ServiceSpec> = stack.services.iter().map(|s| s.spec.clone()).collect();
-        for part in changes::contents(&plan) {
-            validate::check(client, &stack, part).await?;
+        for batch in requests::data_batches(&plan) {
+            validate::check(client, &stack, batch).await?;
         }
         let mut unchanged = BTreeSet::new();
-        validate::check(client, &stack, changes::all(&plan, &specs, &existing, &unchanged)).await?;
+        validate::check(client, &stack, requests::full_batch(&plan, &specs, &existing, &unchanged))
+            .await?;
         if !self.no_build && !self.dry_run {
-            build::images(client, &stack, &mut specs, self.quiet).await?;
+            build::build_images(client, &stack, &mut specs, self.quiet).await?;
         }
-        Images { client, mode: self.resolve_image, found: BTreeMap::new() }
+        ImageResolver { client, mode: self.resolve_image, cache: BTreeMap::new() }
             .pin_all(&mut specs, &existing)
             .await?;
-        let all = changes::all(&plan, &specs, &existing, &unchanged);
-        unchanged = dry_run::unchanged_services(client, all).await?;
+        let batch = requests::full_batch(&plan, &specs, &existing, &unchanged);
+        unchanged = dry_run::unchanged_services(client, batch).await?;
         if self.dry_run {
-            let all = changes::all(&plan, &specs, &existing, &unchanged);
-            return dry_run::show(client, all).await;
+            let batch = requests::full_batch(&plan, &specs, &existing, &unchanged);
+            return dry_run::show(client, batch).await;
         }
-        create_parts(client, &plan).await?;
-        let services = Services { specs, existing: &existing, unchanged };
-        let goals = self.change_services(client, &plan, services).await?;
-        obsolete::remove(client, &stack, versions).await;
-        if self.detach.unwrap_or(false) || goals.is_empty() {
+        apply_resources(client, &plan).await?;
+        let services = DesiredServices { specs, existing: &existing, unchanged };
+        let targets = self.apply_services(client, &plan, services).await?;
+        gc::remove(client, &stack, versions).await;
+        if self.detach.unwrap_or(false) || targets.is_empty() {
             return Ok(());
         }
-        progress::wait(client, goals, self.timeout.options(self.quiet)).await
+        progress::wait(client, targets, self.timeout.options(self.quiet)).await
     }
 
     /// Removes, creates and changes services in one transaction, because they may exchange names and ports.
-    async fn change_services(
+    async fn apply_services(
         &self,
         client: &Client,
         plan: &Plan<'_>,
-        services: Services<'_>,
-    ) -> Result<Vec<Goal>> {
-        let mut request = ChangeServicesRequest::default();
-        let mut goals = Vec::new();
+        services: DesiredServices<'_>,
+    ) -> Result<Vec<WaitTarget>> {
+        let mut request = BatchUpdateServicesRequest::default();
+        let mut targets = Vec::new();
         for service in &plan.prune {
             output::line(format_args!("Removing service {}", service.spec_name()))?;
-            request.removed.push(changes::service_gone(service));
+            request.removals.push(requests::remove_service(service));
         }
         for mut spec in services.specs {
             let name = spec.annotations.clone().unwrap_or_default().name;
             let registry_auth = if self.with_registry_auth {
-                registry::auth_for(image_of(&mut spec)).await?
+                registry_auth::auth_for(image_mut(&mut spec)).await?
             } else {
                 None
             };
-            match plan::service(&mut spec, services.existing) {
+            match plan::merge_existing(&mut spec, services.existing) {
                 None => {
                     output::line(format_args!("Creating service {name}"))?;
-                    let new = changes::service(spec);
-                    request.created.push(CreateServiceRequest { registry_auth, ..new });
+                    let new = requests::create_service(spec);
+                    request.creations.push(CreateServiceRequest { registry_auth, ..new });
                 }
                 Some(stored) if !services.unchanged.contains(&stored.id) => {
                     output::line(format_args!("Updating service {name} (id: {})", stored.id))?;
-                    let changed = changes::service_changed(stored, spec);
-                    request.updated.push(UpdateServiceRequest { registry_auth, ..changed });
+                    let changed = requests::update_service(stored, spec);
+                    request.updates.push(UpdateServiceRequest { registry_auth, ..changed });
                 }
                 Some(stored) => {
                     output::line(format_args!("Service {name} is unchanged"))?;
                     if registry_auth.is_some() {
-                        let same = changes::service_changed(stored, spec);
-                        request.updated.push(UpdateServiceRequest { registry_auth, ..same });
+                        let update = requests::update_service(stored, spec);
+                        request.updates.push(UpdateServiceRequest { registry_auth, ..update });
                     } else {
-                        goals.push(Goal::be_there(&stored.id, &name));
+                        targets.push(WaitTarget::running(&stored.id, &name));
                     }
                 }
             }
         }
-        if request != ChangeServicesRequest::default() {
-            let answer = ask!(client, change_services, request)?;
-            say_warnings(&answer.warnings);
-            let changed = answer.services.iter();
-            goals.extend(changed.map(|service| Goal::converge(&service.id, service.spec_name())));
+        if request != BatchUpdateServicesRequest::default() {
+            let response = call!(client, batch_update_services, request)?;
+            print_warnings(&response.warnings);
+            let changed = response.services.iter();
+            targets.extend(
+                changed.map(|service| WaitTarget::converge(&service.id, service.spec_name())),
+            );
         }
-        Ok(goals)
+        Ok(targets)
     }
 }
 
 /// The wanted services of a stack.
-struct Services<'a> {
+struct DesiredServices<'a> {
     specs: Vec<ServiceSpec>,
     /// The objects in the cluster before the deployment.
-    existing: &'a Existing,
+    existing: &'a ExistingObjects,
     /// Ids of the services that need no change.
     unchanged: BTreeSet<String>,
 }
 
-async fn existing(client: &Client) -> Result<Existing> {
-    Ok(Existing {
-        networks: ask!(client, list_networks, ListNetworksRequest::default())?.networks,
-        secrets: ask!(client, list_secrets, ListSecretsRequest::default())?.secrets,
-        configs: ask!(client, list_configs, ListConfigsRequest::default())?.configs,
-        services: ask!(client, list_services, ListServicesRequest::default())?.services,
+async fn fetch_existing(client: &Client) -> Result<ExistingObjects> {
+    Ok(ExistingObjects {
+        networks: call!(client, list_networks, ListNetworksRequest::default())?.networks,
+        secrets: call!(client, list_secrets, ListSecretsRequest::default())?.secrets,
+        configs: call!(client, list_configs, ListConfigsRequest::default())?.configs,
+        services: call!(client, list_services, ListServicesRequest::default())?.services,
     })
 }
 
-async fn create_parts(client: &Client, plan: &Plan<'_>) -> Result<()> {
-    for (secret, known) in &plan.known_secrets {
-        ask!(client, update_secret, changes::known_secret(secret, known))?;
+async fn apply_resources(client: &Client, plan: &Plan<'_>) -> Result<()> {
+    for (secret, stored) in &plan.existing_secrets {
+        call!(client, update_secret, requests::update_secret(secret, stored))?;
     }
     for network in &plan.networks {
         output::line(format_args!("Creating network {}", network.name))?;
-        let made = ask!(client, create_network, changes::network(network))?;
-        made.warnings.iter().for_each(|text| output::note(format_args!("warning: {text}")));
+        let response = call!(client, create_network, requests::create_network(network))?;
+        response
+            .warnings
+            .iter()
+            .for_each(|text| output::diagnostic(format_args!("warning: {text}")));
     }
     for secret in &plan.secrets {
         output::line(format_args!("Creating secret {}", secret.name))?;
-        ask!(client, create_secret, changes::secret(secret))?;
+        call!(client, create_secret, requests::create_secret(secret))?;
     }
     for config in &plan.configs {
         output::line(format_args!("Creating config {}", config.name))?;
-        ask!(client, create_config, changes::config(config))?;
+        call!(client, create_config, requests::create_config(config))?;
     }
-    for (config, known) in &plan.known_configs {
+    for (config, stored) in &plan.existing_configs {
         output::line(format_args!(
             "Updating labels of config {} ({})",
             config.name,
-            labels::joined(config.spec.annotations.as_ref().map(|a| &a.labels))
+            labels::join(config.spec.annotations.as_ref().map(|a| &a.labels))
         ))?;
-        ask!(client, update_config, changes::known_config(config, known))?;
+        call!(client, update_config, requests::update_config(config, stored))?;
     }
     Ok(())
 }
 
 /// Digests of the stack's images.
-struct Images<'a> {
+struct ImageResolver<'a> {
     client: &'a Client,
     mode: ResolveImage,
     /// Digests that were looked up, by name.
-    found: BTreeMap<String, Option<Pinned>>,
+    cache: BTreeMap<String, Option<PinnedImage>>,
 }
 
-impl Images<'_> {
-    async fn pin_all(&mut self, specs: &mut [ServiceSpec], existing: &Existing) -> Result<()> {
+impl ImageResolver<'_> {
+    async fn pin_all(
+        &mut self,
+        specs: &mut [ServiceSpec],
+        existing: &ExistingObjects,
+    ) -> Result<()> {
         for spec in specs {
-            let before = unchanged_image(spec, existing);
-            self.pin(spec, before).await?;
+            let current = unchanged_image(spec, existing);
+            self.pin(spec, current).await?;
         }
         Ok(())
     }
 
     /// Pins the image. `before` is the service's present digest if its file still names the same image: it stays if the
     /// registry cannot be reached, or if this client is not allowed to select the image.
-    async fn pin(&mut self, spec: &mut ServiceSpec, before: Option<Pinned>) -> Result<()> {
-        let look = match self.mode {
+    async fn pin(&mut self, spec: &mut ServiceSpec, current: Option<PinnedImage>) -> Result<()> {
+        let should_resolve = match self.mode {
             ResolveImage::Always => true,
-            ResolveImage::Changed => before.is_none(),
+            ResolveImage::Changed => current.is_none(),
             ResolveImage::Never => false,
         };
-        let image = image_of(spec).clone();
-        let found = if look { self.look_up(&image).await } else { Ok(None) };
-        let found = if before.is_some() { found.unwrap_or_default() } else { found? };
-        match found.or(before) {
-            Some(pinned) => pinned.write(spec),
+        let image = image_mut(spec).clone();
+        let resolved = if should_resolve { self.resolve(&image).await } else { Ok(None) };
+        let resolved = if current.is_some() { resolved.unwrap_or_default() } else { resolved? };
+        match resolved.or(current) {
+            Some(pinned) => pinned.apply(spec),
             None => {
-                if look {
-                    image::warn(&image);
+                if should_resolve {
+                    image::warn_unpinned(&image);
                 }
-                image::tag(spec);
+                image::add_default_tag(spec);
             }
         }
         Ok(())
     }
 
-    async fn look_up(&mut self, image: &str) -> Result<Option<Pinned>> {
-        if let Some(known) = self.found.get(image) {
-            return Ok(known.clone());
+    async fn resolve(&mut self, image: &str) -> Result<Option<PinnedImage>> {
+        if let Some(cached) = self.cache.get(image) {
+            return Ok(cached.clone());
         }
-        let found = image::look_up(self.client, image).await?;
-        self.found.insert(image.to_owned(), found.clone());
-        Ok(found)
+        let resolved = image::resolve(self.client, image).await?;
+        self.cache.insert(image.to_owned(), resolved.clone());
+        Ok(resolved)
     }
 }
 
 /// The stored image of the service, if the file names the same one as when it was stored.
-fn unchanged_image(spec: &ServiceSpec, existing: &Existing) -> Option<Pinned> {
-    let wanted = spec.annotations.as_ref()?;
-    let stored = existing.services.iter().find(|s| s.spec_name() == wanted.name)?;
-    let same = stored.labels()?.get(IMAGE_LABEL)? == wanted.labels.get(IMAGE_LABEL)?;
-    same.then(|| Pinned::of(stored.spec.as_ref()?)).flatten()
+fn unchanged_image(spec: &ServiceSpec, existing: &ExistingObjects) -> Option<PinnedImage> {
+    let desired = spec.annotations.as_ref()?;
+    let stored = existing.services.iter().find(|s| s.spec_name() == desired.name)?;
+    let same = stored.labels()?.get(IMAGE_LABEL)? == desired.labels.get(IMAGE_LABEL)?;
+    same.then(|| PinnedImage::from_spec(stored.spec.as_ref()?)).flatten()
 }

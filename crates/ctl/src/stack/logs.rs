@@ -10,15 +10,15 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{check_name, services_of};
+use super::{list_stack_services, validate_name};
 use crate::client::Client;
 use crate::output;
-use crate::service::logs::{ReadFlags, Source, has_terminal, read};
+use crate::service::logs::{LogSource, ReadFlags, has_tty, read};
 
 /// New services that wait until their logs are read. It takes a moment only.
-const QUEUE: usize = 16;
+const CHANNEL_CAPACITY: usize = 16;
 /// Between two attempts to hear of new services.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Flags of `stack logs`.
 #[derive(Args, Debug)]
@@ -34,50 +34,51 @@ impl LogsFlags {
     /// Shows the logs. Services that come while they are followed are followed too.
     pub async fn run(self, client: &Client) -> Result<()> {
         let options = self.read.options()?;
-        check_name(&self.stack)?;
-        let mut services = services_of(client, &self.stack).await?;
+        validate_name(&self.stack)?;
+        let mut services = list_stack_services(client, &self.stack).await?;
         if services.is_empty() {
             bail!("nothing found in stack: {}", self.stack);
         }
         // Each service has the same colour every time.
         services.sort_by(|a, b| a.spec_name().cmp(b.spec_name()));
-        let known: BTreeSet<String> = services.iter().map(|service| service.id.clone()).collect();
+        let seen_ids: BTreeSet<String> =
+            services.iter().map(|service| service.id.clone()).collect();
         services.retain(|service| is_readable(service, self.read.raw));
         if services.is_empty() {
             bail!("no service of stack {} can be read without --raw", self.stack);
         }
-        let (found, later) = mpsc::channel(QUEUE);
-        let newcomers = Newcomers { stack: self.stack, known, with_terminals: self.read.raw };
-        let following =
-            self.read.follow.then(|| tokio::spawn(newcomers.tell(client.clone(), found)));
-        let _following = following.map(AbortOnDropHandle::new);
+        let (sender, later) = mpsc::channel(CHANNEL_CAPACITY);
+        let watcher = ServiceWatcher { stack: self.stack, seen_ids, include_tty: self.read.raw };
+        let watch_task =
+            self.read.follow.then(|| tokio::spawn(watcher.run(client.clone(), sender)));
+        let _watch_guard = watch_task.map(AbortOnDropHandle::new);
         let service_ids = services.into_iter().map(|service| service.id).collect();
         let selector = LogSelector { service_ids, ..LogSelector::default() };
-        let source = Source { selector, later: Some(later), is_colourful: true };
+        let source = LogSource { selector, new_services: Some(later), colorize: true };
         read(client, &self.read, options, source).await
     }
 }
 
 /// Terminals write more than lines. A service that has one is left out unless that is wanted.
-fn is_readable(service: &Service, with_terminals: bool) -> bool {
-    let is_left_out = has_terminal(service) && !with_terminals;
-    if is_left_out {
+fn is_readable(service: &Service, include_tty: bool) -> bool {
+    let skip = has_tty(service) && !include_tty;
+    if skip {
         let name = service.spec_name();
-        output::note(format_args!("warning: {name} has a terminal: its logs need --raw"));
+        output::diagnostic(format_args!("warning: {name} has a terminal: its logs need --raw"));
     }
-    !is_left_out
+    !skip
 }
 
 /// Services that the stack gets later.
-struct Newcomers {
+struct ServiceWatcher {
     stack: String,
-    known: BTreeSet<String>,
-    with_terminals: bool,
+    seen_ids: BTreeSet<String>,
+    include_tty: bool,
 }
 
-impl Newcomers {
+impl ServiceWatcher {
     /// Tells their ids until nobody listens.
-    async fn tell(mut self, client: Client, found: mpsc::Sender<String>) {
+    async fn run(mut self, client: Client, sender: mpsc::Sender<String>) {
         let selectors = vec![WatchSelector { kind: Kind::Service.into(), ..Default::default() }];
         let request = WatchRequest { selectors, ..WatchRequest::default() };
         loop {
@@ -85,18 +86,20 @@ impl Newcomers {
                 let mut changes = changes.into_inner();
                 // The first message comes at once: it says from when on all changes are told.
                 while let Ok(Some(_)) = changes.message().await {
-                    for service in services_of(&client, &self.stack).await.unwrap_or_default() {
-                        let is_new = self.known.insert(service.id.clone());
+                    for service in
+                        list_stack_services(&client, &self.stack).await.unwrap_or_default()
+                    {
+                        let is_new = self.seen_ids.insert(service.id.clone());
                         if is_new
-                            && is_readable(&service, self.with_terminals)
-                            && found.send(service.id).await.is_err()
+                            && is_readable(&service, self.include_tty)
+                            && sender.send(service.id).await.is_err()
                         {
                             return;
                         }
                     }
                 }
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_with_a_terminal_is_read_only_if_that_is_wanted() {
+    fn tty_service_requires_raw() {
         let container = Some(ContainerSpec { tty: true, ..ContainerSpec::default() });
         let task = Some(TaskSpec { container, ..TaskSpec::default() });
         let spec = Some(ServiceSpec { task, ..ServiceSpec::default() });

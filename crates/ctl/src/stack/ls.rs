@@ -7,10 +7,10 @@ use clap::Args;
 use serde_json::json;
 use swarm_api::ListServicesRequest;
 
-use super::stack_of;
-use crate::client::{Client, ask};
+use super::stack_name;
+use crate::client::{Client, call};
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 
@@ -24,13 +24,13 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists stacks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let services = ask!(client, list_services, ListServicesRequest::default())?.services;
+        let services = call!(client, list_services, ListServicesRequest::default())?.services;
         let mut counts = BTreeMap::<&str, usize>::new();
-        for stack in services.iter().filter_map(stack_of) {
+        for stack in services.iter().filter_map(stack_name) {
             *counts.entry(stack).or_default() += 1;
         }
         let mut stacks: Vec<(&str, usize)> = counts.into_iter().collect();
-        stacks.sort_by(|a, b| natural(a.0, b.0));
+        stacks.sort_by(|a, b| natural_cmp(a.0, b.0));
         let row =
             |(name, count): (&str, usize)| json!({"Name": name, "Services": count.to_string()});
         let rows = stacks.into_iter().map(row).collect();

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::ListTasksRequest;
 
-use super::{check_name, services_of};
+use super::{list_stack_services, validate_name};
 use crate::client::Client;
 use crate::tasks::{self, TaskFlags};
 
@@ -21,13 +21,13 @@ pub struct PsFlags {
 impl PsFlags {
     /// Lists the stack's tasks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        check_name(&self.stack)?;
-        let services = services_of(client, &self.stack).await?;
+        validate_name(&self.stack)?;
+        let services = list_stack_services(client, &self.stack).await?;
         if services.is_empty() {
             bail!("nothing found in stack: {}", self.stack);
         }
         let service_ids = services.into_iter().map(|s| s.id).collect();
         let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
-        tasks::show(client, &self.tasks, request).await
+        tasks::print_tasks(client, &self.tasks, request).await
     }
 }

@@ -9,8 +9,8 @@ use swarm_api::{
     StackQuotaStatus, resource, size,
 };
 
-use super::check_name;
-use crate::client::{Client, ask};
+use super::validate_name;
+use crate::client::{Client, call};
 use crate::listing::{Column, ListFlags, Listing};
 use crate::output;
 
@@ -53,19 +53,19 @@ pub struct Target {
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
 pub struct SetFlags {
     /// Maximum number of tasks, or "unlimited"
-    #[arg(long, value_name = "N", group = "limits", value_parser = count)]
+    #[arg(long, value_name = "N", group = "limits", value_parser = parse_count)]
     replicas: Option<u64>,
     /// Maximum sum of the tasks' CPU limits, or "unlimited"
-    #[arg(long, value_name = "CPUS", group = "limits", value_parser = cpus)]
+    #[arg(long, value_name = "CPUS", group = "limits", value_parser = parse_cpu_limit)]
     cpus: Option<u64>,
     /// Maximum sum of the tasks' memory limits, or "unlimited"
-    #[arg(long, value_name = "SIZE", group = "limits", value_parser = bytes)]
+    #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
     memory: Option<u64>,
     /// Maximum number of services, networks, secrets and configs, or "unlimited"
-    #[arg(long, value_name = "N", group = "limits", value_parser = count)]
+    #[arg(long, value_name = "N", group = "limits", value_parser = parse_count)]
     objects: Option<u64>,
     /// Maximum size of these objects and their tasks in the store, or "unlimited"
-    #[arg(long, value_name = "SIZE", group = "limits", value_parser = bytes)]
+    #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
     size: Option<u64>,
     #[command(flatten)]
     target: Target,
@@ -76,19 +76,23 @@ impl QuotaCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Ls(flags) => {
-                let quotas = ask!(client, list_stack_quotas, ListStackQuotasRequest {})?.quotas;
+                let quotas = call!(client, list_stack_quotas, ListStackQuotasRequest {})?.quotas;
                 let rows = quotas.iter().map(row).collect();
                 Listing { columns: COLUMNS, rows, key: "Stack" }.print(&flags)
             }
             Self::Rm(target) => {
-                ask!(client, remove_stack_quota, RemoveStackQuotaRequest { stack: target.key()? })?;
+                call!(
+                    client,
+                    remove_stack_quota,
+                    RemoveStackQuotaRequest { stack: target.key()? }
+                )?;
                 target.print()
             }
             Self::Set(SetFlags { replicas, cpus, memory, objects, size, target }) => {
                 let (nano_cpus, memory_bytes, size_bytes) = (cpus, memory, size);
                 let quota = StackQuota { replicas, nano_cpus, memory_bytes, objects, size_bytes };
                 let request = SetStackQuotaRequest { stack: target.key()?, quota: Some(quota) };
-                ask!(client, set_stack_quota, request)?;
+                call!(client, set_stack_quota, request)?;
                 target.print()
             }
         }
@@ -98,7 +102,7 @@ impl QuotaCommand {
 impl Target {
     /// Returns the stack name for requests, which is empty for the default quota.
     fn key(&self) -> Result<String> {
-        self.stack.as_deref().map_or(Ok(()), check_name)?;
+        self.stack.as_deref().map_or(Ok(()), validate_name)?;
         Ok(self.stack.clone().unwrap_or_default())
     }
 
@@ -119,18 +123,18 @@ fn row(quota: &StackQuotaStatus) -> Value {
     })
 }
 
-fn limit(text: &str, parse: impl Fn(&str) -> Result<i64>) -> Result<u64> {
+fn parse_limit(text: &str, parse: impl Fn(&str) -> Result<i64>) -> Result<u64> {
     if text == "unlimited" { Ok(UNLIMITED) } else { Ok(u64::try_from(parse(text)?)?) }
 }
 
-fn count(text: &str) -> Result<u64> {
-    limit(text, |text| Ok(text.parse()?))
+fn parse_count(text: &str) -> Result<u64> {
+    parse_limit(text, |text| Ok(text.parse()?))
 }
 
-fn cpus(text: &str) -> Result<u64> {
-    limit(text, |text| Ok(resource::parse_cpus(text)?))
+fn parse_cpu_limit(text: &str) -> Result<u64> {
+    parse_limit(text, |text| Ok(resource::parse_cpus(text)?))
 }
 
-fn bytes(text: &str) -> Result<u64> {
-    limit(text, |text| Ok(size::parse_ram(text)?))
+fn parse_size(text: &str) -> Result<u64> {
+    parse_limit(text, |text| Ok(size::parse_ram(text)?))
 }

@@ -14,19 +14,19 @@ use swarm_api::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{check_name, members, services_of, stack_of};
-use crate::client::{Client, ask};
-use crate::failure::{is_not_found, join};
-use crate::order::natural;
+use super::{list_stack_services, stack_filter, stack_name, validate_name};
+use crate::client::{Client, call};
+use crate::error::{is_not_found, join_errors};
+use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::tasks::hostnames;
 
 /// Pause between two checks of the tasks.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which the user is told what the command waits for.
-const QUIET: Duration = Duration::from_secs(3);
+const PROGRESS_DELAY: Duration = Duration::from_secs(3);
 /// Extra time for the end of a task besides its grace period, for open connections and busy nodes.
-const MARGIN: Duration = Duration::from_secs(60);
+const STOP_MARGIN: Duration = Duration::from_secs(60);
 
 /// Flags of `stack rm`.
 #[derive(Args, Debug)]
@@ -47,7 +47,7 @@ impl RmFlags {
     /// Removes the stacks.
     pub async fn run(self, client: &Client) -> Result<()> {
         for stack in &self.stacks {
-            check_name(stack)?;
+            validate_name(stack)?;
         }
         let mut errors = Vec::new();
         for stack in &self.stacks {
@@ -55,133 +55,137 @@ impl RmFlags {
                 errors.push(error);
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 
     async fn remove(&self, client: &Client, stack: &str) -> Result<()> {
         let mut errors = Vec::new();
-        let mut services = services_of(client, stack).await?;
-        services.sort_by(|a, b| natural(a.spec_name(), b.spec_name()));
+        let mut services = list_stack_services(client, stack).await?;
+        services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
         for service in &services {
             output::line(format_args!("Removing service {}", service.spec_name()))?;
             let request = RemoveServiceRequest { service: service.id.clone() };
-            note_error(&mut errors, ask!(client, remove_service, request));
+            collect_error(&mut errors, call!(client, remove_service, request));
         }
-        let found = remove_rest(client, stack, &mut errors).await? || !services.is_empty();
-        if !found && errors.is_empty() {
-            output::note(format_args!("Nothing found in stack: {stack}"));
+        let any_removed =
+            remove_resources(client, stack, &mut errors).await? || !services.is_empty();
+        if !any_removed && errors.is_empty() {
+            output::diagnostic(format_args!("Nothing found in stack: {stack}"));
         }
         if !errors.is_empty() {
             errors
                 .insert(0, anyhow::anyhow!("failed to remove some resources from stack: {stack}"));
-            return join(errors);
+            return join_errors(errors);
         }
         let ids: Vec<String> = services.into_iter().map(|s| s.id).collect();
         if ids.is_empty() || self.detach.unwrap_or(false) {
             Ok(())
         } else {
-            self.until_gone(client, ids).await
+            self.wait_for_tasks(client, ids).await
         }
     }
 
-    async fn until_gone(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
-        let begun = Instant::now();
-        let (mut said, mut patience) = (usize::MAX, self.timeout);
+    async fn wait_for_tasks(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
+        let started = Instant::now();
+        let (mut last_count, mut timeout) = (usize::MAX, self.timeout);
         loop {
             let request =
                 ListTasksRequest { service_ids: service_ids.clone(), ..Default::default() };
-            let left = ask!(client, list_tasks, request)?.tasks;
-            if left.is_empty() {
+            let remaining = call!(client, list_tasks, request)?.tasks;
+            if remaining.is_empty() {
                 return Ok(());
             }
-            let patience = *patience.get_or_insert_with(|| longest_grace(&left) + MARGIN);
-            if !patience.is_zero() && begun.elapsed() >= patience {
+            let timeout =
+                *timeout.get_or_insert_with(|| max_grace_period(&remaining) + STOP_MARGIN);
+            if !timeout.is_zero() && started.elapsed() >= timeout {
                 bail!(
                     "the stack is removed, but {} after {}, on nodes {}: are these up?",
-                    match left.len() {
+                    match remaining.len() {
                         1 => "1 task has not ended".to_owned(),
-                        many => format!("{many} tasks have not ended"),
+                        count => format!("{count} tasks have not ended"),
                     },
-                    swarm_api::duration::format(patience),
-                    nodes_of(client, &left).await?
+                    swarm_api::duration::format(timeout),
+                    node_names(client, &remaining).await?
                 );
             }
-            if left.len() < said && (output::is_terminal() || begun.elapsed() >= QUIET) {
-                said = left.len();
-                output::line(waiting(&left))?;
+            if remaining.len() < last_count
+                && (output::is_terminal() || started.elapsed() >= PROGRESS_DELAY)
+            {
+                last_count = remaining.len();
+                output::line(waiting_message(&remaining))?;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-fn grace(task: &Task) -> Duration {
+fn grace_period(task: &Task) -> Duration {
     let container = task.container();
     container.and_then(|c| c.stop_grace_period.as_ref()).map_or(Duration::ZERO, time::to_std)
 }
 
-fn longest_grace(tasks: &[Task]) -> Duration {
-    tasks.iter().map(grace).max().unwrap_or_default()
+fn max_grace_period(tasks: &[Task]) -> Duration {
+    tasks.iter().map(grace_period).max().unwrap_or_default()
 }
 
 /// The number of remaining tasks, their services, and how long they may take.
-fn waiting(tasks: &[Task]) -> String {
+fn waiting_message(tasks: &[Task]) -> String {
     let mut services: BTreeMap<&str, Duration> = BTreeMap::new();
     for task in tasks {
         let name = task.service_name();
-        let longest = services.entry(name).or_default();
-        *longest = grace(task).max(*longest);
+        let max_grace = services.entry(name).or_default();
+        *max_grace = grace_period(task).max(*max_grace);
     }
-    let named = services.into_iter().map(|(name, grace)| {
+    let labels = services.into_iter().map(|(name, grace)| {
         format!("{name} (stop grace period {})", swarm_api::duration::format(grace))
     });
     let count = match tasks.len() {
         1 => "1 task".to_owned(),
-        many => format!("{many} tasks"),
+        n => format!("{n} tasks"),
     };
-    format!("Waiting for {count} to end: {}", named.collect::<Vec<_>>().join(", "))
+    format!("Waiting for {count} to end: {}", labels.collect::<Vec<_>>().join(", "))
 }
 
-async fn nodes_of(client: &Client, tasks: &[Task]) -> Result<String> {
-    let names = hostnames(&ask!(client, list_nodes, ListNodesRequest::default())?.nodes);
+async fn node_names(client: &Client, tasks: &[Task]) -> Result<String> {
+    let names = hostnames(&call!(client, list_nodes, ListNodesRequest::default())?.nodes);
     let ids: BTreeSet<&String> = tasks.iter().map(|task| &task.node_id).collect();
-    let named = ids.into_iter().map(|id| names.get(id).unwrap_or(id).as_str());
-    Ok(named.collect::<Vec<_>>().join(", "))
+    let labels = ids.into_iter().map(|id| names.get(id).unwrap_or(id).as_str());
+    Ok(labels.collect::<Vec<_>>().join(", "))
 }
 
 /// Removes secrets, configs and networks. Returns whether there were any.
-async fn remove_rest(client: &Client, stack: &str, errors: &mut Vec<Error>) -> Result<bool> {
-    let mut found = false;
-    let request = ListSecretsRequest { filters: members(stack) };
-    let secrets = ask!(client, list_secrets, request)?.secrets;
-    for secret in secrets.iter().filter(|s| stack_of(*s) == Some(stack)) {
+async fn remove_resources(client: &Client, stack: &str, errors: &mut Vec<Error>) -> Result<bool> {
+    let mut any_removed = false;
+    let request = ListSecretsRequest { filters: stack_filter(stack) };
+    let secrets = call!(client, list_secrets, request)?.secrets;
+    for secret in secrets.iter().filter(|s| stack_name(*s) == Some(stack)) {
         output::line(format_args!("Removing secret {}", secret.name()))?;
         let request = RemoveSecretRequest { secret: secret.id.clone() };
-        note_error(errors, ask!(client, remove_secret, request));
-        found = true;
+        collect_error(errors, call!(client, remove_secret, request));
+        any_removed = true;
     }
-    let request = ListConfigsRequest { filters: members(stack) };
-    let configs = ask!(client, list_configs, request)?.configs;
-    for config in configs.iter().filter(|c| stack_of(*c) == Some(stack)) {
+    let request = ListConfigsRequest { filters: stack_filter(stack) };
+    let configs = call!(client, list_configs, request)?.configs;
+    for config in configs.iter().filter(|c| stack_name(*c) == Some(stack)) {
         output::line(format_args!("Removing config {}", config.name()))?;
         let request = RemoveConfigRequest { config: config.id.clone() };
-        note_error(errors, ask!(client, remove_config, request));
-        found = true;
+        collect_error(errors, call!(client, remove_config, request));
+        any_removed = true;
     }
-    let request = ListNetworksRequest { filters: members(stack) };
-    let networks = ask!(client, list_networks, request)?.networks;
-    for network in networks.iter().filter(|n| stack_of(*n) == Some(stack)) {
+    let request = ListNetworksRequest { filters: stack_filter(stack) };
+    let networks = call!(client, list_networks, request)?.networks;
+    for network in networks.iter().filter(|n| stack_name(*n) == Some(stack)) {
         output::line(format_args!("Removing network {}", network.name()))?;
         let request = RemoveNetworkRequest { network: network.id.clone() };
-        note_error(errors, ask!(client, remove_network, request));
-        found = true;
+        collect_error(errors, call!(client, remove_network, request));
+        any_removed = true;
     }
-    Ok(found)
+    Ok(any_removed)
 }
 
 /// Collects errors, except those for objects that are already gone.
-fn note_error<T>(errors: &mut Vec<Error>, outcome: Result<T>) {
-    match outcome {
+fn collect_error<T>(errors: &mut Vec<Error>, result: Result<T>) {
+    match result {
         Err(error) if !is_not_found(&error) => errors.push(error),
         _ => {}
     }
@@ -205,11 +209,11 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_is_told_for_what_and_how_long_that_may_take() {
+    fn waiting_message_lists_services_and_grace_periods() {
         let tasks = [task("s_db", 90), task("s_web", 10), task("s_db", 10)];
-        assert_eq!(longest_grace(&tasks), Duration::from_secs(90));
+        assert_eq!(max_grace_period(&tasks), Duration::from_secs(90));
         assert_eq!(
-            waiting(&tasks),
+            waiting_message(&tasks),
             "Waiting for 3 tasks to end: s_db (stop grace period 1m30s), s_web (stop grace period \
              10s)"
         );

@@ -10,69 +10,80 @@ use swarm_api::{Annotations, ContainerSpec, Secret};
 use swarm_compose::{Stack, StackSecret};
 use tonic::Code;
 
-use super::changes;
-use super::plan::Existing;
-use super::versions::{self, Named};
+use super::plan::ExistingObjects;
+use super::requests;
+use super::versions::{self, DeclaredNames};
 use crate::client::Client;
 use crate::dry_run::{self, Change};
-use crate::failure::Refused;
+use crate::error::DaemonError;
 
 /// New names by old ones.
-type Renamed = BTreeMap<String, String>;
+type RenameMap = BTreeMap<String, String>;
 
 /// Lets the stack use configs with the file's present data.
-pub fn configs(stack: &mut Stack, existing: &Existing) {
-    let mut renamed = Renamed::new();
-    let named = Named::of(stack.configs.iter().map(|config| &config.name));
+pub fn rotate_configs(stack: &mut Stack, existing: &ExistingObjects) {
+    let mut renamed = RenameMap::new();
+    let declared = DeclaredNames::new(stack.configs.iter().map(|config| &config.name));
     for config in stack.configs.iter_mut().filter(|c| !c.external) {
-        let holds = |known: &swarm_api::Config| {
-            known.spec.as_ref().is_some_and(|spec| {
+        let has_same_data = |stored: &swarm_api::Config| {
+            stored.spec.as_ref().is_some_and(|spec| {
                 let same_driver = spec.template_driver == config.spec.template_driver;
                 spec.data == config.spec.data && same_driver
             })
         };
-        let all = named.versions(&existing.configs, &config.name);
-        let same = all.iter().find(|(_, known)| holds(known)).map(|(number, _)| *number);
-        let number = same.unwrap_or_else(|| named.unused(&all, &config.name));
+        let stored_versions = declared.versions(&existing.configs, &config.name);
+        let matching = stored_versions
+            .iter()
+            .find(|(_, stored)| has_same_data(stored))
+            .map(|(number, _)| *number);
+        let number =
+            matching.unwrap_or_else(|| declared.next_unused(&stored_versions, &config.name));
         rename(&mut renamed, &mut config.name, &mut config.spec.annotations, number);
     }
-    each_container(stack, |container| {
+    for_each_container(stack, |container| {
         let names = container.configs.iter_mut().map(|reference| &mut reference.config_name);
-        names.for_each(|name| follow(&renamed, name));
+        names.for_each(|name| apply_rename(&renamed, name));
     });
 }
 
 /// The same for secrets, whose data only the managers know. They are asked whether the newest version, which the last
 /// deployment used, has the file's data: one question per secret, however many versions there are.
-pub async fn secrets(client: &Client, stack: &mut Stack, existing: &Existing) -> Result<()> {
-    let mut renamed = Renamed::new();
-    let named = Named::of(stack.secrets.iter().map(|secret| &secret.name));
+pub async fn rotate_secrets(
+    client: &Client,
+    stack: &mut Stack,
+    existing: &ExistingObjects,
+) -> Result<()> {
+    let mut renamed = RenameMap::new();
+    let declared = DeclaredNames::new(stack.secrets.iter().map(|secret| &secret.name));
     for secret in stack.secrets.iter_mut().filter(|s| !s.external) {
-        let all = named.versions(&existing.secrets, &secret.name);
-        let number = match newest(&all) {
-            Some((number, known)) if holds(client, known, secret).await? => number,
-            _ => named.unused(&all, &secret.name),
+        let stored_versions = declared.versions(&existing.secrets, &secret.name);
+        let number = match newest(&stored_versions) {
+            Some((number, stored)) if has_same_data(client, stored, secret).await? => number,
+            _ => declared.next_unused(&stored_versions, &secret.name),
         };
         rename(&mut renamed, &mut secret.name, &mut secret.spec.annotations, number);
     }
-    each_container(stack, |container| {
+    for_each_container(stack, |container| {
         let names = container.secrets.iter_mut().map(|reference| &mut reference.secret_name);
-        names.for_each(|name| follow(&renamed, name));
+        names.for_each(|name| apply_rename(&renamed, name));
     });
     Ok(())
 }
 
 /// The newest version.
 fn newest<'a>(versions: &BTreeMap<usize, &'a Secret>) -> Option<(usize, &'a Secret)> {
-    let made = |secret: &Secret| secret.meta.as_ref().map_or(0, |meta| meta.created_index);
-    versions.iter().map(|(number, known)| (*number, *known)).max_by_key(|(_, known)| made(known))
+    let created = |secret: &Secret| secret.meta.as_ref().map_or(0, |meta| meta.created_index);
+    versions
+        .iter()
+        .map(|(number, stored)| (*number, *stored))
+        .max_by_key(|(_, stored)| created(stored))
 }
 
 /// Whether `known` has the data of `secret`.
-async fn holds(client: &Client, known: &Secret, secret: &StackSecret) -> Result<bool> {
-    let mut asked = secret.clone();
-    known.name().clone_into(&mut asked.spec.annotations.get_or_insert_default().name);
-    let update = Change::UpdateSecret(changes::known_secret(&asked, known));
+async fn has_same_data(client: &Client, stored: &Secret, secret: &StackSecret) -> Result<bool> {
+    let mut candidate = secret.clone();
+    stored.name().clone_into(&mut candidate.spec.annotations.get_or_insert_default().name);
+    let update = Change::UpdateSecret(requests::update_secret(&candidate, stored));
     match dry_run::check(client, update).await {
         Ok(()) => Ok(true),
         Err(error) if is_invalid(&error) => Ok(false),
@@ -81,11 +92,13 @@ async fn holds(client: &Client, known: &Secret, secret: &StackSecret) -> Result<
 }
 
 fn is_invalid(error: &Error) -> bool {
-    error.downcast_ref::<Refused>().is_some_and(|refused| refused.code == Code::InvalidArgument)
+    error
+        .downcast_ref::<DaemonError>()
+        .is_some_and(|rejection| rejection.code == Code::InvalidArgument)
 }
 
 fn rename(
-    renamed: &mut Renamed,
+    renamed: &mut RenameMap,
     name: &mut String,
     annotations: &mut Option<Annotations>,
     number: usize,
@@ -95,15 +108,15 @@ fn rename(
     renamed.insert(std::mem::replace(name, new.clone()), new);
 }
 
-fn follow(renamed: &Renamed, name: &mut String) {
+fn apply_rename(renamed: &RenameMap, name: &mut String) {
     if let Some(new) = renamed.get(name) {
         name.clone_from(new);
     }
 }
 
-fn each_container(stack: &mut Stack, change: impl Fn(&mut ContainerSpec)) {
+fn for_each_container(stack: &mut Stack, update: impl Fn(&mut ContainerSpec)) {
     let tasks = stack.services.iter_mut().filter_map(|service| service.spec.task.as_mut());
-    tasks.filter_map(|task| task.container.as_mut()).for_each(change);
+    tasks.filter_map(|task| task.container.as_mut()).for_each(update);
 }
 
 #[cfg(test)]
@@ -137,13 +150,13 @@ mod tests {
                 spec: ServiceSpec { task: Some(task), ..ServiceSpec::default() },
                 build: None,
             }],
-            places: BTreeMap::new(),
+            positions: BTreeMap::new(),
             warnings: Vec::new(),
         }
     }
 
     #[test]
-    fn a_secret_is_compared_with_the_version_that_was_made_last() {
+    fn newest_version_is_selected_by_creation_index() {
         let secret = |created_index| Secret {
             meta: Some(Meta { created_index, ..Meta::default() }),
             ..Secret::default()
@@ -156,25 +169,28 @@ mod tests {
     }
 
     #[test]
-    fn changed_data_is_stored_beside_the_old_and_services_follow() {
-        let known = |name, data| Config { spec: Some(spec(name, data)), ..Config::default() };
-        let configs = vec![known("s_conf", "one"), known("s_conf-2", "two")];
-        let existing = Existing { configs, ..Existing::default() };
+    fn changed_data_creates_version_and_updates_references() {
+        let stored = |name, data| Config { spec: Some(spec(name, data)), ..Config::default() };
+        let configs = vec![stored("s_conf", "one"), stored("s_conf-2", "two")];
+        let existing = ExistingObjects { configs, ..ExistingObjects::default() };
         for (data, expected) in [("one", "s_conf"), ("two", "s_conf-2"), ("three", "s_conf-3")] {
             let mut stack = stack(data);
-            super::configs(&mut stack, &existing);
+            super::rotate_configs(&mut stack, &existing);
             assert_eq!(stack.configs[0].name, expected);
             assert_eq!(stack.configs[0].spec.annotations.as_ref().unwrap().name, expected);
             let task = stack.services[0].spec.task.as_ref().unwrap();
             assert_eq!(task.container.as_ref().unwrap().configs[0].config_name, expected);
         }
         // Without the first one, which nothing used any more, what is used stays as it is.
-        let existing = Existing { configs: existing.configs[1..].to_vec(), ..Existing::default() };
-        let mut tidied = stack("two");
-        super::configs(&mut tidied, &existing);
-        assert_eq!(tidied.configs[0].name, "s_conf-2");
+        let existing = ExistingObjects {
+            configs: existing.configs[1..].to_vec(),
+            ..ExistingObjects::default()
+        };
+        let mut after_gc = stack("two");
+        super::rotate_configs(&mut after_gc, &existing);
+        assert_eq!(after_gc.configs[0].name, "s_conf-2");
         let mut first = stack("one");
-        super::configs(&mut first, &Existing::default());
+        super::rotate_configs(&mut first, &ExistingObjects::default());
         assert_eq!(first, stack("one"));
     }
 }

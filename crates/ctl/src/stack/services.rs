@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::{check_name, services_of, stack_of};
+use super::{list_stack_services, stack_name, validate_name};
 use crate::client::Client;
 use crate::filter::Filter;
 use crate::listing::ListFlags;
@@ -25,13 +25,13 @@ pub struct ServicesFlags {
 impl ServicesFlags {
     /// Lists the stack's services.
     pub async fn run(self, client: &Client) -> Result<()> {
-        check_name(&self.stack)?;
-        if services_of(client, &self.stack).await?.is_empty() {
-            output::note(format_args!("Nothing found in stack: {}", self.stack));
+        validate_name(&self.stack)?;
+        if list_stack_services(client, &self.stack).await?.is_empty() {
+            output::diagnostic(format_args!("Nothing found in stack: {}", self.stack));
             return Ok(());
         }
         let stack = self.stack.as_str();
-        let mine = |s: &swarm_api::Service| stack_of(s) == Some(stack);
-        service::list(client, &self.filter, &self.list, mine).await.map(drop)
+        let in_stack = |s: &swarm_api::Service| stack_name(s) == Some(stack);
+        service::list(client, &self.filter, &self.list, in_stack).await.map(drop)
     }
 }

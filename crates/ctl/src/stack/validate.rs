@@ -7,50 +7,53 @@ use swarm_compose::Stack;
 
 use crate::client::Client;
 use crate::dry_run::{self, Change};
-use crate::failure::Refused;
+use crate::error::DaemonError;
 
 /// Fails if the managers would refuse any of a deploy's changes.
-pub async fn check(client: &Client, stack: &Stack, all: Change) -> Result<()> {
-    match dry_run::check(client, all.clone()).await {
+pub async fn check(client: &Client, stack: &Stack, batch: Change) -> Result<()> {
+    match dry_run::check(client, batch.clone()).await {
         Ok(()) => Ok(()),
-        Err(refused) => Err(placed(client, stack, all, refused).await),
+        Err(error) => Err(with_position(client, stack, batch, error).await),
     }
 }
 
 /// Adds the position of the refused change to `refused`, if it can be found.
-async fn placed(client: &Client, stack: &Stack, all: Change, refused: Error) -> Error {
-    let Change::All(all) = all else { return refused };
-    let Some(refusal) = refused.downcast_ref::<Refused>() else { return refused };
-    let Some(path) = first_refused(client, &all, refusal).await.and_then(|c| path_of(stack, &c))
+async fn with_position(client: &Client, stack: &Stack, batch: Change, error: Error) -> Error {
+    let Change::Batch(batch) = batch else { return error };
+    let Some(rejection) = error.downcast_ref::<DaemonError>() else { return error };
+    let Some(path) =
+        find_rejected_change(client, &batch, rejection).await.and_then(|c| compose_path(stack, &c))
     else {
-        return refused;
+        return error;
     };
-    let message = stack.problem(path, refusal.message.clone()).to_string();
-    Refused { code: refusal.code, message }.into()
+    let message = stack.diagnostic(path, rejection.message.clone()).to_string();
+    DaemonError { code: rejection.code, message }.into()
 }
 
 /// The first change with which the managers refuse the list up to it.
-async fn first_refused(
+async fn find_rejected_change(
     client: &Client,
-    all: &SimulatedChanges,
-    refusal: &Refused,
+    batch: &SimulatedChanges,
+    rejection: &DaemonError,
 ) -> Option<Change> {
-    let (mut accepted, mut refused) = (0, all.changes.len());
-    while refused - accepted > 1 {
-        let middle = accepted + (refused - accepted) / 2;
-        let part = SimulatedChanges { changes: all.changes[..middle].to_vec() };
-        match dry_run::check(client, Change::All(part)).await {
+    let (mut accepted, mut rejected) = (0, batch.changes.len());
+    while rejected - accepted > 1 {
+        let middle = accepted + (rejected - accepted) / 2;
+        let prefix = SimulatedChanges { changes: batch.changes[..middle].to_vec() };
+        match dry_run::check(client, Change::Batch(prefix)).await {
             Ok(()) => accepted = middle,
-            Err(error) if error.downcast_ref::<Refused>() == Some(refusal) => refused = middle,
+            Err(error) if error.downcast_ref::<DaemonError>() == Some(rejection) => {
+                rejected = middle
+            }
             // Several changes are wrong, or only their combination is, so there is no single position.
             Err(_) => return None,
         }
     }
-    all.changes.get(accepted)?.change.clone()
+    batch.changes.get(accepted)?.change.clone()
 }
 
 /// The path in the file of the object that a change concerns.
-fn path_of(stack: &Stack, change: &Change) -> Option<String> {
+fn compose_path(stack: &Stack, change: &Change) -> Option<String> {
     let name = |annotations: Option<&Annotations>| annotations.map(|a| a.name.clone());
     match change {
         Change::CreateService(_) | Change::UpdateService(_) => {
@@ -59,27 +62,27 @@ fn path_of(stack: &Stack, change: &Change) -> Option<String> {
                 Change::UpdateService(request) => request.spec.as_ref()?,
                 _ => return None,
             };
-            let wanted = name(spec.annotations.as_ref())?;
-            let found = stack
+            let object_name = name(spec.annotations.as_ref())?;
+            let entry = stack
                 .services
                 .iter()
-                .find(|s| name(s.spec.annotations.as_ref()).as_ref() == Some(&wanted));
-            Some(format!("services.{}", found?.key))
+                .find(|s| name(s.spec.annotations.as_ref()).as_ref() == Some(&object_name));
+            Some(format!("services.{}", entry?.key))
         }
         Change::CreateNetwork(request) => {
-            let wanted = name(request.spec.as_ref()?.annotations.as_ref())?;
-            let found = stack.networks.iter().find(|network| network.name == wanted);
-            Some(format!("networks.{}", found?.key))
+            let object_name = name(request.spec.as_ref()?.annotations.as_ref())?;
+            let entry = stack.networks.iter().find(|network| network.name == object_name);
+            Some(format!("networks.{}", entry?.key))
         }
         Change::CreateSecret(request) => {
-            let wanted = name(request.spec.as_ref()?.annotations.as_ref())?;
-            let found = stack.secrets.iter().find(|secret| secret.name == wanted);
-            Some(format!("secrets.{}", found?.key))
+            let object_name = name(request.spec.as_ref()?.annotations.as_ref())?;
+            let entry = stack.secrets.iter().find(|secret| secret.name == object_name);
+            Some(format!("secrets.{}", entry?.key))
         }
         Change::CreateConfig(request) => {
-            let wanted = name(request.spec.as_ref()?.annotations.as_ref())?;
-            let found = stack.configs.iter().find(|config| config.name == wanted);
-            Some(format!("configs.{}", found?.key))
+            let object_name = name(request.spec.as_ref()?.annotations.as_ref())?;
+            let entry = stack.configs.iter().find(|config| config.name == object_name);
+            Some(format!("configs.{}", entry?.key))
         }
         _ => None,
     }

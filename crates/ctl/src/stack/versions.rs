@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::object::Stored;
 
 /// Longest name of a secret or config in bytes.
-const NAME_MAX: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 
 /// The name of version `number` of `base`. If it would be too long, `base` is cut and gets a checksum, which distinguishes
 /// it from others with the same beginning.
@@ -14,13 +14,13 @@ pub fn name(base: &str, number: usize) -> String {
     if number == 1 {
         return base.to_owned();
     }
-    let whole = format!("{base}-{number}");
-    if whole.len() <= NAME_MAX {
-        return whole;
+    let full = format!("{base}-{number}");
+    if full.len() <= MAX_NAME_LEN {
+        return full;
     }
-    let end = format!("-{:08x}-{number}", checksum(base));
-    let beginning: String = base.chars().take(NAME_MAX - end.len()).collect();
-    beginning + &end
+    let suffix = format!("-{:08x}-{number}", checksum(base));
+    let prefix: String = base.chars().take(MAX_NAME_LEN - suffix.len()).collect();
+    prefix + &suffix
 }
 
 /// FNV-1a. Names stay in the cluster for long, and the standard library's hashes may change.
@@ -30,28 +30,28 @@ fn checksum(text: &str) -> u32 {
 
 /// Names that the files contain, which are therefore no versions of other names.
 #[derive(Debug)]
-pub struct Named(BTreeSet<String>);
+pub struct DeclaredNames(BTreeSet<String>);
 
-impl Named {
+impl DeclaredNames {
     /// Collects all names of one kind, before they are changed to those of versions.
-    pub fn of<'a>(names: impl Iterator<Item = &'a String>) -> Self {
+    pub fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
         Self(names.cloned().collect())
     }
 
     /// The versions of `base` among `objects`, by number. Some may be missing, because unused ones are removed.
     pub fn versions<'a, T: Stored>(&self, objects: &'a [T], base: &str) -> BTreeMap<usize, &'a T> {
-        let number = |found: &str| -> Option<usize> {
-            if found == base {
+        let number = |candidate: &str| -> Option<usize> {
+            if candidate == base {
                 return Some(1);
             }
-            let number = found.rsplit_once('-')?.1.parse().ok()?;
-            (name(base, number) == found && !self.0.contains(found)).then_some(number)
+            let number = candidate.rsplit_once('-')?.1.parse().ok()?;
+            (name(base, number) == candidate && !self.0.contains(candidate)).then_some(number)
         };
         objects.iter().filter_map(|object| Some((number(object.name())?, object))).collect()
     }
 
     /// The number for the next version of `base`.
-    pub fn unused<T>(&self, versions: &BTreeMap<usize, T>, base: &str) -> usize {
+    pub fn next_unused<T>(&self, versions: &BTreeMap<usize, T>, base: &str) -> usize {
         let is_free = |number: &usize| {
             !versions.contains_key(number)
                 && (*number == 1 || !self.0.contains(&name(base, *number)))
@@ -73,27 +73,30 @@ mod tests {
     }
 
     #[test]
-    fn versions_of_a_name_as_long_as_it_may_be_have_names_of_their_own() {
+    fn maximum_length_names_have_distinct_versions() {
         let (one, other) = ("a".repeat(64), "a".repeat(63) + "b");
         for number in [2, 10, 12345] {
             let names = [name(&one, number), name(&other, number)];
-            assert!(names.iter().all(|name| swarm_api::name::file(name).is_ok()), "{names:?}");
+            assert!(
+                names.iter().all(|name| swarm_api::name::validate_file(name).is_ok()),
+                "{names:?}"
+            );
             assert_ne!(names[0], names[1]);
             let stored = names.map(|name| config(&name));
-            let found = Named::of([&one].into_iter()).versions(&stored, &one);
-            assert_eq!(found, BTreeMap::from([(number, &stored[0])]));
+            let versions = DeclaredNames::new([&one].into_iter()).versions(&stored, &one);
+            assert_eq!(versions, BTreeMap::from([(number, &stored[0])]));
         }
         assert_eq!(name("s_conf", 2), "s_conf-2");
     }
 
     #[test]
-    fn what_the_files_name_themselves_is_no_version_of_another() {
+    fn declared_names_are_not_treated_as_versions() {
         let names = ["conf".to_owned(), "conf-2".to_owned()];
-        let named = Named::of(names.iter());
+        let declared = DeclaredNames::new(names.iter());
         let stored = ["conf", "conf-2", "conf-03", "conf-4", "conf-x"].map(config);
-        let found = named.versions(&stored, "conf");
-        assert_eq!(found.keys().copied().collect::<Vec<_>>(), [1, 4]);
-        assert_eq!(named.unused(&found, "conf"), 3);
-        assert_eq!(named.unused(&BTreeMap::<usize, ()>::new(), "conf"), 1);
+        let versions = declared.versions(&stored, "conf");
+        assert_eq!(versions.keys().copied().collect::<Vec<_>>(), [1, 4]);
+        assert_eq!(declared.next_unused(&versions, "conf"), 3);
+        assert_eq!(declared.next_unused(&BTreeMap::<usize, ()>::new(), "conf"), 1);
     }
 }

@@ -17,18 +17,18 @@ impl DialStdioFlags {
         let path = target.socket()?;
         let daemon = UnixStream::connect(&path).await;
         let daemon = daemon.with_context(|| format!("connect to {}", path.display()))?;
-        let (mut from, mut to) = daemon.into_split();
-        let asked = async {
-            let copied = copy(&mut stdin(), &mut to).await;
-            to.shutdown().await.and(copied)
+        let (mut reader, mut writer) = daemon.into_split();
+        let upstream = async {
+            let copied = copy(&mut stdin(), &mut writer).await;
+            writer.shutdown().await.and(copied)
         };
-        let answered = async { copy(&mut from, &mut stdout()).await };
-        tokio::pin!(answered);
+        let downstream = async { copy(&mut reader, &mut stdout()).await };
+        tokio::pin!(downstream);
         tokio::select! {
-            answered = &mut answered => drop(answered?),
-            asked = asked => {
-                asked?;
-                answered.await?;
+            result = &mut downstream => drop(result?),
+            upstream = upstream => {
+                upstream?;
+                downstream.await?;
             }
         }
         Ok(())

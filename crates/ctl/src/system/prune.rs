@@ -21,7 +21,7 @@ pub struct PruneFlags {
     #[arg(long)]
     volumes: bool,
     /// Only objects with this, as until=24h; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::FOR_PRUNE)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
     /// Do not ask first
     #[arg(short, long)]
@@ -37,23 +37,23 @@ impl PruneFlags {
         if self.volumes && !filters.values("until").is_empty() {
             anyhow::bail!("--filter until and --volumes cannot be used together");
         }
-        if !self.force && !input::confirmed(&self.question()).await? {
+        if !self.force && !input::confirm(&self.confirmation_prompt()).await? {
             return Ok(());
         }
         let engine = self.node.engine(client);
         let filter = filters.json().to_string();
-        let mut freed = prune(&engine, "containers", "ContainersDeleted", &filter).await?;
+        let mut reclaimed = prune(&engine, "containers", "ContainersDeleted", &filter).await?;
         prune(&engine, "networks", "NetworksDeleted", &filter).await?;
         if self.volumes {
-            freed += prune(&engine, "volumes", "VolumesDeleted", &filter).await?;
+            reclaimed += prune(&engine, "volumes", "VolumesDeleted", &filter).await?;
         }
-        freed += image::prune(&engine, self.all, &filters).await?;
+        reclaimed += image::prune(&engine, self.all, &filters).await?;
         let cache = engine.post(path(&["build", "prune"], &[]), &json!({})).await?;
-        freed += cache["SpaceReclaimed"].as_u64().unwrap_or(0);
-        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(freed)))?)
+        reclaimed += cache["SpaceReclaimed"].as_u64().unwrap_or(0);
+        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
 
-    fn question(&self) -> String {
+    fn confirmation_prompt(&self) -> String {
         let volumes = if self.volumes { ", volumes without a name" } else { "" };
         let images = if self.all { "images" } else { "images without a name" };
         format!(
@@ -64,10 +64,11 @@ impl PruneFlags {
 }
 
 /// Removes what nobody uses of one kind, and names it. Returns the bytes that are free now.
-async fn prune(engine: &Engine, kind: &str, list: &str, filters: &str) -> Result<u64> {
-    let done = engine.post(path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;
-    for name in done[list].as_array().into_iter().flatten().filter_map(Value::as_str) {
+async fn prune(engine: &Engine, kind: &str, deleted_key: &str, filters: &str) -> Result<u64> {
+    let response =
+        engine.post(path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;
+    for name in response[deleted_key].as_array().into_iter().flatten().filter_map(Value::as_str) {
         output::line(format_args!("Deleted {}: {name}", kind.trim_end_matches('s')))?;
     }
-    Ok(done["SpaceReclaimed"].as_u64().unwrap_or(0))
+    Ok(response["SpaceReclaimed"].as_u64().unwrap_or(0))
 }

@@ -6,13 +6,13 @@ pub fn check(source: &str) -> Result<(), String> {
     while let Some(start) = rest.find("{{") {
         let (before, action) = rest.split_at(start);
         line += before.matches('\n').count();
-        let length = length_of(&action[2..]);
+        let length = action_len(&action[2..]);
         let text = &action[2..2 + length];
-        let word = text.trim_start_matches(['-', ' ', '\t', '\n']);
-        let word = word.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or_default();
-        let is_expected = match word {
+        let keyword = text.trim_start_matches(['-', ' ', '\t', '\n']);
+        let keyword = keyword.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or_default();
+        let is_expected = match keyword {
             "if" | "range" | "with" | "define" | "block" => {
-                open.push(word);
+                open.push(keyword);
                 true
             }
             "end" => open.pop().is_some(),
@@ -20,31 +20,31 @@ pub fn check(source: &str) -> Result<(), String> {
             _ => true,
         };
         if !is_expected {
-            return Err(format!("{line}: unexpected {{{{{word}}}}}"));
+            return Err(format!("{line}: unexpected {{{{{keyword}}}}}"));
         }
         line += text.matches('\n').count();
         rest = action.get(2 + length..).unwrap_or_default();
     }
     match open.last() {
-        Some(word) => Err(format!("{line}: {{{{{word}}}}} has no {{{{end}}}}")),
+        Some(keyword) => Err(format!("{line}: {{{{{keyword}}}}} has no {{{{end}}}}")),
         None => Ok(()),
     }
 }
 
 /// Bytes of an action up to its braces, which may also be in its texts and comments.
-fn length_of(action: &str) -> usize {
+fn action_len(action: &str) -> usize {
     if action.trim_start_matches(['-', ' ']).starts_with("/*") {
         return action.find("*/").map_or(action.len(), |end| end + 2);
     }
     let (mut quote, mut is_escaped) = (None, false);
-    for (at, letter) in action.char_indices() {
+    for (offset, ch) in action.char_indices() {
         match quote {
             Some(_) if is_escaped => is_escaped = false,
-            Some(mark) if letter == '\\' && mark != '`' => is_escaped = true,
-            Some(mark) if letter == mark => quote = None,
+            Some(delimiter) if ch == '\\' && delimiter != '`' => is_escaped = true,
+            Some(delimiter) if ch == delimiter => quote = None,
             Some(_) => {}
-            None if matches!(letter, '"' | '\'' | '`') => quote = Some(letter),
-            None if action[at..].starts_with("}}") => return at,
+            None if matches!(ch, '"' | '\'' | '`') => quote = Some(ch),
+            None if action[offset..].starts_with("}}") => return offset,
             None => {}
         }
     }
@@ -56,14 +56,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_block_ends_and_nothing_else_does() {
-        for good in [
+    fn detects_unbalanced_blocks() {
+        for valid in [
             "{{if .A}}x{{else if .B}}y{{else}}z{{end}}",
             "{{- range .A -}}{{\"{{end}}\"}}{{`}}`}}{{end}}",
             "{{/* {{end}} */}}{{define \"x\"}}{{end}}",
             "}} {{.A",
         ] {
-            assert_eq!(check(good), Ok(()), "{good}");
+            assert_eq!(check(valid), Ok(()), "{valid}");
         }
         assert_eq!(check("a\n{{end}}"), Err("2: unexpected {{end}}".into()));
         assert_eq!(check("{{range .A}}"), Err("1: {{range}} has no {{end}}".into()));

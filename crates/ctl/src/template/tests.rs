@@ -21,84 +21,88 @@ struct Case {
     output: Option<String>,
 }
 
-fn filled(source: &str, subject: Subject, object: &Json) -> Result<String> {
-    Template::parse(source, subject)?.render(object)
+fn render(source: &str, kind: DataKind, object: &Json) -> Result<String> {
+    Template::parse(source, kind)?.render(object)
 }
 
 #[test]
-fn templates_become_what_go_makes_of_them() {
+fn output_matches_go_templates() {
     let golden: Golden = serde_json::from_str(GOLDEN).unwrap();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for Case { template, output } in &golden.cases {
-        let found = filled(template, Subject::Object, &golden.data);
-        if found.as_ref().ok() != output.as_ref() {
-            wrong.push(format!("{template}\n  Go: {output:?}\n  here: {found:?}"));
+        let actual = render(template, DataKind::Object, &golden.data);
+        if actual.as_ref().ok() != output.as_ref() {
+            mismatches.push(format!("{template}\n  Go: {output:?}\n  here: {actual:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     assert!(golden.cases.iter().any(|case| case.output.is_some()));
 }
 
 #[test]
-fn a_field_that_does_not_exist_is_named_with_those_that_do() {
+fn unknown_field_error_lists_available_fields() {
     let object = json!({"Name": "x", "Spec": {"Labels": {"a": "1"}}});
-    let said = |source: &str| filled(source, Subject::Object, &object).unwrap_err().to_string();
-    assert_eq!(said("{{.Nmae}}"), "template: no field \"Nmae\" (there are: Name, Spec)");
+    let error_for =
+        |source: &str| render(source, DataKind::Object, &object).unwrap_err().to_string();
+    assert_eq!(error_for("{{.Nmae}}"), "template: no field \"Nmae\" (there are: Name, Spec)");
     assert_eq!(
-        said("{{.UpdateStatus.State}}"),
+        error_for("{{.UpdateStatus.State}}"),
         "template: UpdateStatus is not set, so it has no field \"State\": ask first, with \
          {{if .UpdateStatus}}"
     );
     assert!(
-        said("{{range .Spec}}").starts_with("template: --format:1"),
+        error_for("{{range .Spec}}").starts_with("template: --format:1"),
         "{}",
-        said("{{range .Spec}}")
+        error_for("{{range .Spec}}")
     );
-    assert_eq!(said("{{uper .Name}}"), "template: function \"uper\" not defined");
+    assert_eq!(error_for("{{uper .Name}}"), "template: function \"uper\" not defined");
 }
 
 #[test]
-fn what_objects_leave_out_because_it_is_empty_is_found_empty() {
+fn omitted_fields_resolve_to_zero_values() {
     let object = json!({"Id": "x", "Spec": {"Labels": {"a": "1"}}});
-    let shown = |source: &str| filled(source, Subject::Object, &object).unwrap();
-    assert_eq!(shown("{{if .State}}{{.State}}{{end}}{{range .Mounts}}a{{end}}{{.Hostname}}"), "");
-    assert_eq!(shown("{{if .Spec.Global}}global{{else}}replicated{{end}}"), "replicated");
-    assert_eq!(shown("{{.ID}} {{.Id}} {{.Spec.Labels.b}} {{json .}}"), {
+    let output_for = |source: &str| render(source, DataKind::Object, &object).unwrap();
+    assert_eq!(
+        output_for("{{if .State}}{{.State}}{{end}}{{range .Mounts}}a{{end}}{{.Hostname}}"),
+        ""
+    );
+    assert_eq!(output_for("{{if .Spec.Global}}global{{else}}replicated{{end}}"), "replicated");
+    assert_eq!(output_for("{{.ID}} {{.Id}} {{.Spec.Labels.b}} {{json .}}"), {
         r#"x x <no value> {"Id":"x","Spec":{"Labels":{"a":"1"}}}"#
     });
 }
 
 #[test]
-fn a_row_has_labels_and_hides_what_only_its_table_shows() {
+fn row_exposes_labels_and_hides_table_fields() {
     let row =
         json!({"ID": "x", "_ID": "x *", "Labels": "a=1", "_Labels": {"a": "1"}, "Note": null});
-    let shown = |source: &str| filled(source, Subject::Row, &row).unwrap();
-    assert_eq!(shown(r#"{{.Label "a"}}|{{.Label "b"}}|{{.Note}}|\t{{upper .ID}}"#), "1|||\tX");
-    assert_eq!(shown("{{json .}}"), r#"{"ID":"x","Labels":"a=1","Note":""}"#);
+    let output_for = |source: &str| render(source, DataKind::Row, &row).unwrap();
+    assert_eq!(output_for(r#"{{.Label "a"}}|{{.Label "b"}}|{{.Note}}|\t{{upper .ID}}"#), "1|||\tX");
+    assert_eq!(output_for("{{json .}}"), r#"{"ID":"x","Labels":"a=1","Note":""}"#);
     // All fields of a row are there.
-    assert!(filled("{{.Mounts}}", Subject::Row, &row).is_err());
+    assert!(render("{{.Mounts}}", DataKind::Row, &row).is_err());
 }
 
 #[test]
-fn headings_are_not_changed_by_what_changes_cells() {
+fn header_ignores_cell_functions() {
     let source = r#"{{upper .Name}}\t{{truncate .ID 1}}\t{{.Label "com.docker.a-b"}}"#;
     let heading = |name: &str| format!("the {name}");
-    let template = Template::parse(source, Subject::Row).unwrap();
-    assert_eq!(template.heading(heading).unwrap(), "the Name\tthe ID\ta b");
+    let template = Template::parse(source, DataKind::Row).unwrap();
+    assert_eq!(template.render_header(heading).unwrap(), "the Name\tthe ID\ta b");
 }
 
 #[test]
-fn a_template_that_would_never_end_ends() {
+fn runaway_templates_are_aborted() {
     let endless = r#"{{define "a"}}{{template "a" .}}{{end}}{{template "a" .}}"#;
-    assert!(filled(endless, Subject::Row, &json!({})).is_err());
+    assert!(render(endless, DataKind::Row, &json!({})).is_err());
     let twice = r#"{{define "a"}}{{template "a" .}}{{template "a" .}}{{end}}{{template "a" .}}"#;
-    assert!(filled(twice, Subject::Row, &json!({})).is_err());
+    assert!(render(twice, DataKind::Row, &json!({})).is_err());
     let halving = concat!(
         r#"{{define "a"}}{{if .}}{{template "a" (slice . 1)}}"#,
         r#"{{template "a" (slice . 1)}}{{end}}{{end}}{{template "a" .N}}"#,
     );
-    let error = filled(halving, Subject::Row, &json!({"N": "x".repeat(40)})).unwrap_err();
+    let error = render(halving, DataKind::Row, &json!({"N": "x".repeat(40)})).unwrap_err();
     assert!(error.to_string().contains("call each other"), "{error}");
     let long = "{{range .N}}{{range $.N}}{{range $.N}}{{range $.N}}{{end}}{{end}}{{end}}{{end}}";
-    assert!(filled(long, Subject::Row, &json!({"N": vec![0; 100]})).is_err());
+    assert!(render(long, DataKind::Row, &json!({"N": vec![0; 100]})).is_err());
 }

@@ -10,33 +10,35 @@ use serde_json::{Map, Value as Json};
 pub const LABELS: &str = "_Labels";
 
 /// From here on, not every whole number is one with a point.
-const MOST_WHOLE: f64 = 9_007_199_254_740_992.0;
+const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
 
 /// Any value.
-pub fn of(json: &Json) -> Value {
+pub fn from_json(json: &Json) -> Value {
     match json {
         Json::Null => Value::Nil,
-        Json::Bool(is) => Value::Bool(*is),
+        Json::Bool(flag) => Value::Bool(*flag),
         Json::Number(number) => match (number.as_i64(), number.as_u64()) {
-            (Some(whole), _) => Value::Int(whole),
-            (None, Some(whole)) => Value::Uint(whole),
+            (Some(integer), _) => Value::Int(integer),
+            (None, Some(integer)) => Value::Uint(integer),
             _ => Value::Float(number.as_f64().unwrap_or_default()),
         },
         Json::String(text) => Value::String(text.as_str().into()),
-        Json::Array(items) => Value::List(items.iter().map(of).collect()),
-        Json::Object(fields) => map(fields.iter().map(|(name, value)| (name.as_str(), of(value)))),
+        Json::Array(items) => Value::List(items.iter().map(from_json).collect()),
+        Json::Object(fields) => {
+            map(fields.iter().map(|(name, value)| (name.as_str(), from_json(value))))
+        }
     }
 }
 
 /// The row of a list, without what only tables show.
-pub fn of_row(row: &Json) -> Value {
-    let Json::Object(fields) = row else { return of(row) };
+pub fn from_row(row: &Json) -> Value {
+    let Json::Object(fields) = row else { return from_json(row) };
     map(fields.iter().filter_map(|(name, value)| match name.as_str() {
         LABELS => Some(("Label", label(value))),
         name if name.starts_with('_') => None,
         // A cell without a text is empty.
         name if value.is_null() => Some((name, Value::String("".into()))),
-        name => Some((name, of(value))),
+        name => Some((name, from_json(value))),
     }))
 }
 
@@ -47,7 +49,7 @@ fn map<'n>(fields: impl Iterator<Item = (&'n str, Value)>) -> Value {
 
 /// A function that returns a label's value, which is empty if there is no such label.
 fn label(labels: &Json) -> Value {
-    let labels = of(labels);
+    let labels = from_json(labels);
     Value::Function(Arc::new(move |args| {
         let value = args.first().and_then(Value::as_str).and_then(|name| labels.field(name));
         Ok(value.cloned().unwrap_or_else(|| Value::String("".into())))
@@ -58,7 +60,7 @@ fn label(labels: &Json) -> Value {
 /// small or large.
 pub fn with_go_numbers(value: &Value) -> Value {
     match value {
-        Value::Float(number) => Value::String(go_number(*number).into()),
+        Value::Float(number) => Value::String(format_go_float(*number).into()),
         Value::List(items) => Value::List(items.iter().map(with_go_numbers).collect()),
         Value::Map(fields) => {
             let fields = fields.iter().map(|(name, value)| (name.clone(), with_go_numbers(value)));
@@ -68,9 +70,9 @@ pub fn with_go_numbers(value: &Value) -> Value {
     }
 }
 
-fn go_number(number: f64) -> String {
-    let written = format!("{number:e}");
-    let parts = written.split_once('e').and_then(|(digits, exponent)| {
+fn format_go_float(number: f64) -> String {
+    let scientific = format!("{number:e}");
+    let parts = scientific.split_once('e').and_then(|(digits, exponent)| {
         Some((digits, exponent.parse::<i32>().ok().filter(|e| !(-4..6).contains(e))?))
     });
     match parts {
@@ -83,23 +85,25 @@ fn go_number(number: f64) -> String {
 }
 
 /// What `json` shows. Functions are not part of an object.
-pub fn json(value: &Value) -> Json {
+pub fn to_json(value: &Value) -> Json {
     match value {
         Value::Nil | Value::Function(_) => Json::Null,
-        Value::Bool(is) => Json::from(*is),
+        Value::Bool(flag) => Json::from(*flag),
         Value::Int(number) => Json::from(*number),
         Value::Uint(number) => Json::from(*number),
         // Go writes whole numbers without a point. These are exact.
-        Value::Float(number) if number.fract() == 0.0 && number.abs() < MOST_WHOLE => {
+        Value::Float(number) if number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER => {
             Json::from(*number as i64)
         }
         Value::Float(number) => Json::from(*number),
         Value::String(text) => Json::from(text.as_ref()),
-        Value::List(items) => items.iter().map(json).collect(),
+        Value::List(items) => items.iter().map(to_json).collect(),
         Value::Map(fields) => {
             let fields = fields.iter().filter(|(_, value)| !value.is_function());
             Json::Object(
-                fields.map(|(name, value)| (name.to_string(), json(value))).collect::<Map<_, _>>(),
+                fields
+                    .map(|(name, value)| (name.to_string(), to_json(value)))
+                    .collect::<Map<_, _>>(),
             )
         }
     }

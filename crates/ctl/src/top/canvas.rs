@@ -16,17 +16,17 @@ pub struct Canvas {
 
 impl Canvas {
     pub fn open() -> Result<Self> {
-        Ok(Self { terminal: take()?, events: Some(EventStream::new()) })
+        Ok(Self { terminal: init_terminal()?, events: Some(EventStream::new()) })
     }
 
     /// Gives the terminal to `work`, which may read its keys, and takes it back.
-    pub async fn lend<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
+    pub async fn suspend<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
         self.events = None;
         restore();
-        let done = work.await;
-        self.terminal = take()?;
+        let output = work.await;
+        self.terminal = init_terminal()?;
         self.events = Some(EventStream::new());
-        Ok(done)
+        Ok(output)
     }
 
     pub fn draw(&mut self, draw: impl FnOnce(&mut Buffer)) -> io::Result<()> {
@@ -39,7 +39,7 @@ impl Canvas {
     }
 
     /// The next key. None if something else has happened, such as another size.
-    pub async fn key(&mut self) -> io::Result<Option<KeyEvent>> {
+    pub async fn next_key(&mut self) -> io::Result<Option<KeyEvent>> {
         let Some(events) = &mut self.events else { return Ok(None) };
         match events.next().await {
             Some(Ok(Event::Key(key))) if key.kind == KeyEventKind::Press => Ok(Some(key)),
@@ -55,6 +55,6 @@ impl Drop for Canvas {
     }
 }
 
-fn take() -> Result<DefaultTerminal> {
+fn init_terminal() -> Result<DefaultTerminal> {
     try_init().inspect_err(|_| restore()).context("cannot use the terminal")
 }

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use swarm_api::{Node, Service, Task, TaskState};
-use swarm_docker_json::{node, service, task};
+use swarm_docker_types::{node, service, task};
 
 use super::table::Tone;
 use crate::tasks::reason;
@@ -11,18 +11,18 @@ use crate::tasks::reason;
 /// Something that has happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    pub at: SystemTime,
+    pub time: SystemTime,
     pub tone: Tone,
     pub text: String,
 }
 
 /// What a change says; `None` if it is of no interest.
-pub type Told = Option<(Tone, String)>;
+pub type EventMessage = Option<(Tone, String)>;
 
 /// How far the state of a task is from what it should be.
-pub fn tone_of(task: &Task) -> Tone {
+pub fn task_tone(task: &Task) -> Tone {
     match task.state() {
-        TaskState::Running if task.is_wanted() => Tone::Good,
+        TaskState::Running if task.should_run() => Tone::Good,
         TaskState::Complete | TaskState::Shutdown | TaskState::Remove => Tone::Faint,
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Tone::Bad,
         _ => Tone::Busy,
@@ -30,55 +30,55 @@ pub fn tone_of(task: &Task) -> Tone {
 }
 
 /// Tells that a task runs or has ended. `host` is the name of its node.
-pub fn of_task(before: Option<&Task>, now: &Task, host: &str) -> Told {
-    let is_news = before.is_none_or(|before| before.state() != now.state());
-    if !is_news || now.state() < TaskState::Running {
+pub fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventMessage {
+    let state_changed = previous.is_none_or(|previous| previous.state() != current.state());
+    if !state_changed || current.state() < TaskState::Running {
         return None;
     }
-    let place = if host.is_empty() { String::new() } else { format!(" on {host}") };
-    let why = match reason(now) {
+    let location = if host.is_empty() { String::new() } else { format!(" on {host}") };
+    let suffix = match reason(current) {
         "" => String::new(),
-        why => format!(": {why}"),
+        message => format!(": {message}"),
     };
-    let state = task::state(now.state());
-    Some((tone_of(now), format!("{}: {state}{place}{why}", now.slot_name())))
+    let state = task::state(current.state());
+    Some((task_tone(current), format!("{}: {state}{location}{suffix}", current.slot_name())))
 }
 
 /// Tells that a node came, went, or takes more or fewer tasks than before.
-pub fn of_node(before: Option<&Node>, now: &Node, is_gone: bool) -> Told {
-    let name = now.hostname();
-    let Some(before) = before.filter(|_| !is_gone) else {
-        let what = if is_gone { "removed" } else { "joined" };
-        return Some((Tone::Plain, format!("node {name}: {what}")));
+pub fn node_event(previous: Option<&Node>, current: &Node, removed: bool) -> EventMessage {
+    let name = current.hostname();
+    let Some(previous) = previous.filter(|_| !removed) else {
+        let action = if removed { "removed" } else { "joined" };
+        return Some((Tone::Plain, format!("node {name}: {action}")));
     };
-    if before.state() != now.state() {
-        let tone = if now.is_ready() { Tone::Good } else { Tone::Bad };
-        return Some((tone, format!("node {name}: {}", node::state(now.state()))));
+    if previous.state() != current.state() {
+        let tone = if current.is_ready() { Tone::Good } else { Tone::Bad };
+        return Some((tone, format!("node {name}: {}", node::state(current.state()))));
     }
-    let availability = node::availability(now.availability());
-    (before.availability() != now.availability())
+    let availability = node::availability(current.availability());
+    (previous.availability() != current.availability())
         .then(|| (Tone::Plain, format!("node {name}: {availability}")))
 }
 
 /// Tells what was asked of a service, and how its update goes.
-pub fn of_service(before: Option<&Service>, now: &Service, is_gone: bool) -> Told {
-    let name = now.spec_name();
-    let Some(before) = before.filter(|_| !is_gone) else {
-        let what = if is_gone { "removed" } else { "created" };
-        return Some((Tone::Plain, format!("service {name}: {what}")));
+pub fn service_event(previous: Option<&Service>, current: &Service, removed: bool) -> EventMessage {
+    let name = current.spec_name();
+    let Some(previous) = previous.filter(|_| !removed) else {
+        let action = if removed { "removed" } else { "created" };
+        return Some((Tone::Plain, format!("service {name}: {action}")));
     };
-    if let (Some(old), Some(new)) = (before.replicas(), now.replicas())
+    if let (Some(old), Some(new)) = (previous.replicas(), current.replicas())
         && old != new
     {
         return Some((Tone::Plain, format!("service {name}: scaled from {old} to {new}")));
     }
-    if before.update_state() == now.update_state() {
+    if previous.update_state() == current.update_state() {
         return None;
     }
-    let tone = if now.is_update_paused() { Tone::Bad } else { Tone::Plain };
-    let state = service::update_state(now.update_state());
-    let why = now.update_status.as_ref().map_or("", |status| &status.message);
-    Some((tone, format!("service {name}: update {state}: {why}")))
+    let tone = if current.is_update_paused() { Tone::Bad } else { Tone::Plain };
+    let state = service::update_state(current.update_state());
+    let message = current.update_status.as_ref().map_or("", |status| &status.message);
+    Some((tone, format!("service {name}: update {state}: {message}")))
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_is_told_of_when_it_runs_and_when_it_ends() {
+    fn reports_task_start_and_termination() {
         let task = |state: TaskState, message: &str| {
             let message = message.to_owned();
             let status = TaskStatus { state: state.into(), message, ..TaskStatus::default() };
@@ -98,11 +98,11 @@ mod tests {
         };
         let (starting, running) = (task(TaskState::Starting, ""), task(TaskState::Running, ""));
         let failed = task(TaskState::Failed, "non-zero exit (1)");
-        assert_eq!(of_task(None, &starting, "w1"), None);
-        let told = of_task(Some(&starting), &running, "w1").unwrap();
-        assert_eq!(told, (Tone::Good, "web.2: running on w1".into()));
-        let told = of_task(Some(&running), &failed, "w1").unwrap();
-        assert_eq!(told, (Tone::Bad, "web.2: failed on w1: non-zero exit (1)".into()));
-        assert_eq!(of_task(Some(&failed), &failed, "w1"), None);
+        assert_eq!(task_event(None, &starting, "w1"), None);
+        let event = task_event(Some(&starting), &running, "w1").unwrap();
+        assert_eq!(event, (Tone::Good, "web.2: running on w1".into()));
+        let event = task_event(Some(&running), &failed, "w1").unwrap();
+        assert_eq!(event, (Tone::Bad, "web.2: failed on w1: non-zero exit (1)".into()));
+        assert_eq!(task_event(Some(&failed), &failed, "w1"), None);
     }
 }

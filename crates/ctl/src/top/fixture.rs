@@ -12,16 +12,16 @@ use swarm_api::{
     UpdateState, UpdateStatus, UsageSample, UsageSeries, WatchEvent,
 };
 
-use super::state::{News, Now, State};
+use super::state::{Now, State, Update};
 
 const GIB: u64 = 1 << 30;
 
 /// So many seconds after the tests' time begins.
 pub fn at(seconds: u64) -> Now {
-    static BEGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
-    let passed = Duration::from_secs(seconds);
-    let instant = *BEGIN.get_or_init(Instant::now) + passed;
-    Now { instant, time: SystemTime::UNIX_EPOCH + passed }
+    static EPOCH: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+    let elapsed = Duration::from_secs(seconds);
+    let instant = *EPOCH.get_or_init(Instant::now) + elapsed;
+    Now { instant, time: SystemTime::UNIX_EPOCH + elapsed }
 }
 
 /// The cluster as it is at 1000.
@@ -36,35 +36,35 @@ pub fn state() -> State {
     let updating = UpdateState::Updating.into();
     web.update_status = Some(UpdateStatus { state: updating, ..UpdateStatus::default() });
     let services = vec![web, service("db", 1, "postgres:17"), service("x\x1b[2J", 0, "busybox")];
-    let why = "no suitable node (1 node not available)";
+    let message = "no suitable node (1 node not available)";
     let tasks = vec![
         task("web", 1, "m1", TaskState::Running, ""),
         task("web", 2, "w1", TaskState::Running, ""),
-        task("web", 3, "", TaskState::Pending, why),
+        task("web", 3, "", TaskState::Pending, message),
         task("db", 1, "m1", TaskState::Running, ""),
     ];
-    state.apply(News::Whole { nodes, services, tasks }, at(900));
-    let mut lost = node("w2", NodeAvailability::Active, false);
-    lost.status.get_or_insert_default().set_state(NodeState::NodeDown);
+    state.apply(Update::Snapshot { nodes, services, tasks }, at(900));
+    let mut down_node = node("w2", NodeAvailability::Active, false);
+    down_node.status.get_or_insert_default().set_state(NodeState::NodeDown);
     let mut failed = task("web", 2, "w1", TaskState::Failed, "non-zero exit (1)");
     (failed.id, failed.desired_state) = ("old".into(), TaskState::Shutdown.into());
-    state.apply(changed(lost.into_object()), at(940));
+    state.apply(changed(down_node.into_object()), at(940));
     state.apply(changed(failed.into_object()), at(990));
-    state.apply(News::Used(Some(usage())), at(999));
-    state.apply(News::Unchanged, at(999));
+    state.apply(Update::Usage(Some(usage())), at(999));
+    state.apply(Update::Unchanged, at(999));
     state
 }
 
-fn changed(object: swarm_api::Object) -> News {
+fn changed(object: swarm_api::Object) -> Update {
     let action = ChangeAction::Updated.into();
-    News::Changed(vec![WatchEvent { action, object: Some(object), previous: None }])
+    Update::Changed(vec![WatchEvent { action, object: Some(object), previous: None }])
 }
 
 fn named(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
-fn node(name: &str, availability: NodeAvailability, leads: bool) -> Node {
+fn node(name: &str, availability: NodeAvailability, is_leader: bool) -> Node {
     let resources =
         Resources { nano_cpus: 2_000_000_000, memory_bytes: 4 << 30, ..Resources::default() };
     let engine = EngineDescription { version: "0.1.0".into(), ..EngineDescription::default() };
@@ -83,7 +83,7 @@ fn node(name: &str, availability: NodeAvailability, leads: bool) -> Node {
             addr: "10.0.0.1".into(),
             ..NodeStatus::default()
         }),
-        manager_status: leads.then(|| ManagerStatus {
+        manager_status: is_leader.then(|| ManagerStatus {
             leader: true,
             reachability,
             ..ManagerStatus::default()

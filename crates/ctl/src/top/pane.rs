@@ -13,10 +13,10 @@ use swarm_api::size::format_binary;
 use super::state::State;
 use super::table::{Cell, Column, Row, Tone};
 
-pub use tasks::{Of, Selection};
+pub use tasks::{Scope, Selection};
 
 /// From this percentage on, memory and disks are shown as nearly full.
-const HIGH: u64 = 90;
+const HIGH_USAGE_PERCENT: u64 = 90;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pane {
@@ -60,25 +60,25 @@ impl Pane {
 }
 
 /// The time of CPUs that something uses: 100 % is one of them.
-fn cpu(used: Option<&UsageSample>) -> Cell {
-    used.map_or_else(Cell::unknown, |used| {
+fn cpu_cell(sample: Option<&UsageSample>) -> Cell {
+    sample.map_or_else(Cell::unknown, |sample| {
         // 1 % of a CPU is 10 million billionths of it.
-        let text = format!("{:.1}%", used.nano_cpus as f64 / 1e7);
-        Cell::new(&text).weight(used.nano_cpus)
+        let text = format!("{:.1}%", sample.nano_cpus as f64 / 1e7);
+        Cell::new(&text).sort_key(sample.nano_cpus)
     })
 }
 
-fn memory(used: Option<&UsageSample>) -> Cell {
-    used.map_or_else(Cell::unknown, |used| {
-        Cell::new(&format_binary(used.memory_bytes)).weight(used.memory_bytes)
+fn memory_cell(sample: Option<&UsageSample>) -> Cell {
+    sample.map_or_else(Cell::unknown, |sample| {
+        Cell::new(&format_binary(sample.memory_bytes)).sort_key(sample.memory_bytes)
     })
 }
 
 /// What is used of something that there is only so much of.
-fn share(used: u64, whole: u64) -> Cell {
-    let Some(percent) = used.saturating_mul(100).checked_div(whole) else {
+fn percent_cell(used: u64, total: u64) -> Cell {
+    let Some(percent) = used.saturating_mul(100).checked_div(total) else {
         return Cell::unknown();
     };
-    let tone = if percent >= HIGH { Tone::Bad } else { Tone::Plain };
-    Cell::new(&format!("{percent}%")).weight(percent).tone(tone)
+    let tone = if percent >= HIGH_USAGE_PERCENT { Tone::Bad } else { Tone::Plain };
+    Cell::new(&format!("{percent}%")).sort_key(percent).tone(tone)
 }

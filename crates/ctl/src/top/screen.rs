@@ -9,33 +9,33 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Widget, Wrap};
 use swarm_api::{Task, TaskState};
 
-use super::pane::{Of, Pane};
-use super::table::{GAP, Row, Tone, fit};
-use super::view::{Prompt, Seen, View};
+use super::pane::{Pane, Scope};
+use super::table::{GAP, Row, Tone, layout_columns};
+use super::view::{Prompt, View, ViewContext};
 
 /// Columns and lines that are needed.
-const LEAST: (u16, u16) = (60, 10);
+const MIN_SIZE: (u16, u16) = (60, 10);
 /// On a screen of so many lines, each pane has a part of them, whatever others need.
-const LARGE: u16 = 40;
+const LARGE_HEIGHT: u16 = 40;
 /// That part is one of so many.
-const PARTS: u16 = 6;
+const MIN_SHARE_DIVISOR: u16 = 6;
 
 /// Draws the whole screen.
-pub fn draw(buffer: &mut Buffer, view: &View, seen: &Seen<'_>, has_colours: bool) {
-    Screen { buffer, view, seen, has_colours }.draw();
+pub fn draw(buffer: &mut Buffer, view: &View, ctx: &ViewContext<'_>, use_color: bool) {
+    Screen { buffer, view, ctx, use_color }.draw();
 }
 
 struct Screen<'a> {
     buffer: &'a mut Buffer,
     view: &'a View,
-    seen: &'a Seen<'a>,
-    has_colours: bool,
+    ctx: &'a ViewContext<'a>,
+    use_color: bool,
 }
 
 impl Screen<'_> {
     fn draw(&mut self) {
         let area = self.buffer.area;
-        let ((columns, lines), (width, height)) = (LEAST, (area.width, area.height));
+        let ((columns, lines), (width, height)) = (MIN_SIZE, (area.width, area.height));
         if width < columns || height < lines {
             let text = format!(
                 "this terminal is too small: {columns} columns and {lines} lines are needed"
@@ -43,130 +43,136 @@ impl Screen<'_> {
             Paragraph::new(text).wrap(Wrap { trim: true }).render(area, self.buffer);
             return;
         }
-        self.first_line(Rect { height: 1, ..area });
-        self.last_line(Rect { y: height - 1, height: 1, ..area });
+        self.draw_header(Rect { height: 1, ..area });
+        self.draw_footer(Rect { y: height - 1, height: 1, ..area });
         let mut area = Rect { y: 1, height: height - 2, ..area };
         if self.view.prompt == Prompt::Help {
             return Paragraph::new(help::TEXT).render(area, self.buffer);
         }
-        let rows = Pane::ALL.map(|pane| self.view.rows(pane, self.seen));
-        let heights = heights(rows.each_ref().map(Vec::len), self.view.pane, area.height);
+        let rows = Pane::ALL.map(|pane| self.view.rows(pane, self.ctx));
+        let heights = pane_heights(rows.each_ref().map(Vec::len), self.view.pane, area.height);
         for ((pane, rows), height) in Pane::ALL.into_iter().zip(rows).zip(heights) {
-            self.pane(Rect { height, ..area }, pane, &rows);
+            self.draw_pane(Rect { height, ..area }, pane, &rows);
             area.y += height;
         }
     }
 
     /// How the cluster is, or that this is not known.
-    fn first_line(&mut self, area: Rect) {
-        let state = self.seen.state;
-        if let Some(doubt) = state.doubt(self.seen.now) {
+    fn draw_header(&mut self, area: Rect) {
+        let state = self.ctx.state;
+        if let Some(warning) = state.stale_warning(self.ctx.now) {
             let style = self.style(Tone::Bad).add_modifier(Modifier::REVERSED);
             self.buffer.set_style(area, style);
-            return self.put(area, &doubt, style);
+            return self.draw_text(area, &warning, style);
         }
         let ready = state.nodes.values().filter(|node| node.is_ready()).count();
         // One that has failed is still to run.
-        let is_to_run = |task: &&Task| task.is_wanted() && task.state() != TaskState::Complete;
-        let wanted = || state.tasks.values().filter(is_to_run);
-        let running = wanted().filter(|task| task.state() == TaskState::Running).count();
+        let should_run = |task: &&Task| task.should_run() && task.state() != TaskState::Complete;
+        let desired = || state.tasks.values().filter(should_run);
+        let running = desired().filter(|task| task.state() == TaskState::Running).count();
         let text = format!(
             "nodes {ready}/{} ready   services {}   tasks {running}/{} running",
             state.nodes.len(),
             state.services.len(),
-            wanted().count()
+            desired().count()
         );
-        self.put(area, &text, Style::new());
+        self.draw_text(area, &text, Style::new());
     }
 
     /// What is asked, what was done, or what can be.
-    fn last_line(&mut self, area: Rect) {
+    fn draw_footer(&mut self, area: Rect) {
         let view = self.view;
-        let (text, tone) = match (&view.prompt, &view.said) {
-            (Prompt::None, Some(said)) => {
-                (said.text.clone(), if said.is_error { Tone::Bad } else { Tone::Good })
+        let (text, tone) = match (&view.prompt, &view.status) {
+            (Prompt::None, Some(message)) => {
+                (message.text.clone(), if message.is_error { Tone::Bad } else { Tone::Good })
             }
             (Prompt::None, None) => (help::keys(view.pane).to_owned(), Tone::Faint),
             (Prompt::Help, _) => ("any key goes back".to_owned(), Tone::Faint),
             (Prompt::Filter, _) => {
-                (format!("only with: {}_", view.sheet(view.pane).filter), Tone::Plain)
+                (format!("only with: {}_", view.pane_state(view.pane).filter), Tone::Plain)
             }
-            (Prompt::Replicas { name, typed, .. }, _) => {
-                (format!("scale {name} to: {typed}_   Enter does it, Esc does not"), Tone::Busy)
+            (Prompt::Replicas { name, input, .. }, _) => {
+                (format!("scale {name} to: {input}_   Enter does it, Esc does not"), Tone::Busy)
             }
-            (Prompt::Sure(change), _) => (format!("{} y/n", change.question()), Tone::Busy),
+            (Prompt::Confirm(change), _) => {
+                (format!("{} y/n", change.confirmation_prompt()), Tone::Busy)
+            }
         };
-        let text = swarm_api::text::on_one_line(&text);
-        self.put(area, &text, self.style(tone));
+        let text = swarm_api::sanitize::escape_single_line(&text);
+        self.draw_text(area, &text, self.style(tone));
     }
 
     /// Draws the title of a pane, and below it the names of its columns and as many rows as fit.
-    fn pane(&mut self, area: Rect, pane: Pane, rows: &[Row]) {
-        let sheet = self.view.sheet(pane);
-        let chosen = sheet.place(rows);
-        self.buffer.set_line(0, area.y, &self.title(pane, chosen, rows.len()), area.width);
+    fn draw_pane(&mut self, area: Rect, draw_pane: Pane, rows: &[Row]) {
+        let sheet = self.view.pane_state(draw_pane);
+        let selected = sheet.selected_index(rows);
+        self.buffer.set_line(0, area.y, &self.title(draw_pane, selected, rows.len()), area.width);
         if area.height < 2 {
             return;
         }
-        let columns = fit(pane.columns(), area.width);
+        let columns = layout_columns(draw_pane.columns(), area.width);
         let mut x = 0;
-        for (place, width) in &columns {
-            let mark =
-                if *place == sheet.column { Modifier::UNDERLINED } else { Modifier::empty() };
-            let style = Style::new().add_modifier(Modifier::BOLD | mark);
+        for (index, width) in &columns {
+            let modifier =
+                if *index == sheet.column { Modifier::UNDERLINED } else { Modifier::empty() };
+            let style = Style::new().add_modifier(Modifier::BOLD | modifier);
             let cell = Rect { x, y: area.y + 1, width: *width, height: 1 };
-            self.put(cell, pane.columns()[*place].name, style);
+            self.draw_text(cell, draw_pane.columns()[*index].name, style);
             x += width + GAP;
         }
-        let room = usize::from(area.height - 2);
+        let capacity = usize::from(area.height - 2);
         // The chosen row stays in the middle, so that what is around it can be seen.
-        let first = chosen.saturating_sub(room / 2).min(rows.len().saturating_sub(room));
-        let shown = rows.iter().enumerate().skip(first).take(room);
-        for (y, (place, row)) in (area.y + 2..).zip(shown) {
+        let first = selected.saturating_sub(capacity / 2).min(rows.len().saturating_sub(capacity));
+        let visible = rows.iter().enumerate().skip(first).take(capacity);
+        for (y, (index, row)) in (area.y + 2..).zip(visible) {
             let line = Rect { y, height: 1, ..area };
-            self.row(line, row, &columns);
-            if place == chosen && pane == self.view.pane {
+            self.draw_row(line, row, &columns);
+            if index == selected && draw_pane == self.view.pane {
                 self.buffer.set_style(line, Style::new().add_modifier(Modifier::REVERSED));
             }
         }
     }
 
-    fn row(&mut self, line: Rect, row: &Row, columns: &[(usize, u16)]) {
+    fn draw_row(&mut self, line: Rect, draw_row: &Row, columns: &[(usize, u16)]) {
         let mut x = line.x;
-        for (place, width) in columns {
-            let cell = &row.cells[*place];
-            self.put(Rect { x, width: *width, ..line }, &cell.text, self.style(cell.tone));
+        for (index, width) in columns {
+            let cell = &draw_row.cells[*index];
+            self.draw_text(Rect { x, width: *width, ..line }, &cell.text, self.style(cell.tone));
             x += width + GAP;
         }
     }
 
     /// The name of a pane, and what it shows.
-    fn title(&self, pane: Pane, chosen: usize, rows: usize) -> Line<'static> {
-        let is_here = pane == self.view.pane && rows > 0;
+    fn title(&self, pane: Pane, selected: usize, rows: usize) -> Line<'static> {
+        let is_focused = pane == self.view.pane && rows > 0;
         let mut details =
-            vec![if is_here { format!("{}/{rows}", chosen + 1) } else { rows.to_string() }];
+            vec![if is_focused { format!("{}/{rows}", selected + 1) } else { rows.to_string() }];
         if pane == Pane::Tasks {
-            let state = self.seen.state;
-            details.extend(match &self.view.selection.of {
-                Of::All => None,
-                Of::Service(id) => {
-                    state.services.get(id).map(|it| format!("of {}", it.spec_name()))
+            let state = self.ctx.state;
+            details.extend(match &self.view.selection.scope {
+                Scope::All => None,
+                Scope::Service(id) => {
+                    state.services.get(id).map(|service| format!("of {}", service.spec_name()))
                 }
-                Of::Node(id) => state.nodes.get(id).map(|node| format!("on {}", node.hostname())),
+                Scope::Node(id) => {
+                    state.nodes.get(id).map(|node| format!("on {}", node.hostname()))
+                }
             });
-            details.extend(self.view.selection.with_ended.then(|| "with ended ones".to_owned()));
+            details.extend(
+                self.view.selection.include_terminated.then(|| "with ended ones".to_owned()),
+            );
         }
-        let filter = &self.view.sheet(pane).filter;
+        let filter = &self.view.pane_state(pane).filter;
         details.extend((!filter.is_empty()).then(|| format!("with \"{filter}\"")));
-        let details = swarm_api::text::on_one_line(&details.join(", ")).into_owned();
-        let mark = if pane == self.view.pane { Modifier::REVERSED } else { Modifier::BOLD };
+        let details = swarm_api::sanitize::escape_single_line(&details.join(", ")).into_owned();
+        let modifier = if pane == self.view.pane { Modifier::REVERSED } else { Modifier::BOLD };
         let name = format!(" {} {} ", pane as usize + 1, pane.name());
-        let name = Span::styled(name, Style::new().add_modifier(mark));
+        let name = Span::styled(name, Style::new().add_modifier(modifier));
         Line::from(vec![name, Span::raw(format!(" {details}"))])
     }
 
     /// Writes a text into a line of the screen. One that is too long ends in dots.
-    fn put(&mut self, line: Rect, text: &str, style: Style) {
+    fn draw_text(&mut self, line: Rect, text: &str, style: Style) {
         let line = line.intersection(self.buffer.area);
         if line.is_empty() {
             return;
@@ -180,34 +186,38 @@ impl Screen<'_> {
     }
 
     fn style(&self, tone: Tone) -> Style {
-        let colour = match tone {
+        let color = match tone {
             Tone::Plain => return Style::new(),
             Tone::Faint => return Style::new().add_modifier(Modifier::DIM),
             Tone::Good => Color::Green,
             Tone::Busy => Color::Yellow,
             Tone::Bad => Color::Red,
         };
-        if self.has_colours { Style::new().fg(colour) } else { Style::new() }
+        if self.use_color { Style::new().fg(color) } else { Style::new() }
     }
 }
 
 /// Shares lines out among the panes, which have so many rows. Each has one for its title. Then comes the one `here`, and what it
 /// does not need is for the others.
-fn heights(rows: [usize; Pane::ALL.len()], here: Pane, all: u16) -> [u16; Pane::ALL.len()] {
+fn pane_heights(
+    rows: [usize; Pane::ALL.len()],
+    focused: Pane,
+    total: u16,
+) -> [u16; Pane::ALL.len()] {
     // The names of columns are needed where there is a row.
     let needed = rows.map(|rows| match rows {
         0 => 0,
         rows => u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(1),
     });
-    let part = if all < LARGE { 0 } else { all / PARTS };
-    let mut heights = needed.map(|needed| needed.min(part));
-    let mut rest = all.saturating_sub(heights.iter().map(|height| height + 1).sum());
-    for pane in [here, Pane::Services, Pane::Tasks, Pane::Events, Pane::Nodes] {
+    let min_share = if total < LARGE_HEIGHT { 0 } else { total / MIN_SHARE_DIVISOR };
+    let mut heights = needed.map(|needed| needed.min(min_share));
+    let mut remaining = total.saturating_sub(heights.iter().map(|height| height + 1).sum());
+    for pane in [focused, Pane::Services, Pane::Tasks, Pane::Events, Pane::Nodes] {
         let height = &mut heights[pane as usize];
-        let more = (needed[pane as usize] - *height).min(rest);
-        if *height + more > 1 {
-            *height += more;
-            rest -= more;
+        let extra = (needed[pane as usize] - *height).min(remaining);
+        if *height + extra > 1 {
+            *height += extra;
+            remaining -= extra;
         }
     }
     heights.map(|height| height + 1)

@@ -8,14 +8,14 @@ use swarm_api::{
     ChangeAction, GetUsageResponse, Node, Object, Service, Task, UsageSample, UsageSeries,
     WatchEvent,
 };
-use swarm_docker_json::time::rough;
+use swarm_docker_types::time::human_duration;
 
-use super::event::{self, Event, Told};
+use super::event::{self, Event, EventMessage};
 
 /// Events that are remembered: more than anybody reads back.
-const EVENTS: usize = 500;
+const MAX_EVENTS: usize = 500;
 /// What is known counts as true for so long after the managers have said so.
-const FRESH: Duration = Duration::from_secs(2);
+const STALE_AFTER: Duration = Duration::from_secs(2);
 
 /// One moment, as both clocks have it.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +28,9 @@ pub struct Now {
 
 /// What comes from the managers.
 #[derive(Debug)]
-pub enum News {
+pub enum Update {
     /// All that there is.
-    Whole {
+    Snapshot {
         nodes: Vec<Node>,
         services: Vec<Service>,
         tasks: Vec<Task>,
@@ -41,14 +41,14 @@ pub enum News {
     /// Nothing has changed until now.
     Unchanged,
     /// No manager answers, and why.
-    Silent(String),
+    Unreachable(String),
     /// What is used. None if the managers do not measure it.
-    Used(Option<GetUsageResponse>),
+    Usage(Option<GetUsageResponse>),
 }
 
 /// What was measured last, by ids.
 #[derive(Debug, Default)]
-pub struct Used {
+pub struct Usage {
     pub nodes: BTreeMap<String, UsageSample>,
     pub services: BTreeMap<String, UsageSample>,
     pub tasks: BTreeMap<String, UsageSample>,
@@ -60,90 +60,94 @@ pub struct State {
     pub nodes: BTreeMap<String, Node>,
     pub services: BTreeMap<String, Service>,
     pub tasks: BTreeMap<String, Task>,
-    pub used: Used,
+    pub usage: Usage,
     /// The newest first.
     pub events: VecDeque<Event>,
     /// When the managers have last said that this is true.
     confirmed: Option<Instant>,
-    silence: String,
+    last_error: String,
 }
 
 impl State {
-    pub fn apply(&mut self, news: News, now: Now) {
-        match news {
-            News::Whole { nodes, services, tasks } => {
+    pub fn apply(&mut self, update: Update, now: Now) {
+        match update {
+            Update::Snapshot { nodes, services, tasks } => {
                 self.nodes = by_id(nodes);
                 self.services = by_id(services);
                 self.tasks = by_id(tasks);
             }
-            News::Managers(nodes) => {
+            Update::Managers(nodes) => {
                 for node in nodes {
-                    if let Some(known) = self.nodes.get_mut(&node.id) {
-                        known.manager_status = node.manager_status;
+                    if let Some(existing) = self.nodes.get_mut(&node.id) {
+                        existing.manager_status = node.manager_status;
                     }
                 }
             }
-            News::Changed(events) => {
-                events.iter().for_each(|event| self.change(event, now.time));
+            Update::Changed(events) => {
+                events.iter().for_each(|event| self.apply_event(event, now.time));
             }
-            News::Unchanged => {}
-            News::Silent(why) => {
-                self.silence = why;
+            Update::Unchanged => {}
+            Update::Unreachable(reason) => {
+                self.last_error = reason;
                 return;
             }
-            News::Used(used) => {
-                let used = used.unwrap_or_default();
-                let [nodes, services, tasks] = [used.nodes, used.services, used.tasks].map(newest);
-                self.used = Used { nodes, services, tasks };
+            Update::Usage(usage) => {
+                let usage = usage.unwrap_or_default();
+                let [nodes, services, tasks] =
+                    [usage.nodes, usage.services, usage.tasks].map(latest_samples);
+                self.usage = Usage { nodes, services, tasks };
                 return;
             }
         }
         self.confirmed = Some(now.instant);
-        self.silence.clear();
+        self.last_error.clear();
     }
 
-    fn change(&mut self, event: &WatchEvent, now: SystemTime) {
+    fn apply_event(&mut self, event: &WatchEvent, now: SystemTime) {
         let Some(object) = &event.object else { return };
-        let is_gone = event.action() == ChangeAction::Removed;
-        let (tone, text) = match self.told(object, is_gone) {
-            Some(told) => told,
+        let removed = event.action() == ChangeAction::Removed;
+        let (tone, text) = match self.apply_object(object, removed) {
+            Some(message) => message,
             None => return,
         };
-        self.events.push_front(Event { at: now, tone, text });
-        self.events.truncate(EVENTS);
+        self.events.push_front(Event { time: now, tone, text });
+        self.events.truncate(MAX_EVENTS);
     }
 
     /// Takes a changed object over, and says what is of interest.
-    fn told(&mut self, object: &Object, is_gone: bool) -> Told {
+    fn apply_object(&mut self, object: &Object, removed: bool) -> EventMessage {
         if let Some(task) = Task::from_object(object) {
-            let before = take(&mut self.tasks, task, is_gone)?;
+            let previous = upsert(&mut self.tasks, task, removed)?;
             let host = self.nodes.get(&task.node_id).map_or("", Node::hostname);
-            return event::of_task(before.as_ref(), task, host).filter(|_| !is_gone);
+            return event::task_event(previous.as_ref(), task, host).filter(|_| !removed);
         }
         if let Some(service) = Service::from_object(object) {
-            let before = take(&mut self.services, service, is_gone)?;
-            return event::of_service(before.as_ref(), service, is_gone);
+            let previous = upsert(&mut self.services, service, removed)?;
+            return event::service_event(previous.as_ref(), service, removed);
         }
         let node = Node::from_object(object)?;
-        let before = take(&mut self.nodes, node, is_gone)?;
+        let previous = upsert(&mut self.nodes, node, removed)?;
         // Changes do not tell who leads.
-        if let Some(known) = self.nodes.get_mut(&node.id)
-            && let (Some(status), Some(before)) = (&mut known.manager_status, &before)
-            && let Some(before) = &before.manager_status
+        if let Some(existing) = self.nodes.get_mut(&node.id)
+            && let (Some(status), Some(previous)) = (&mut existing.manager_status, &previous)
+            && let Some(previous) = &previous.manager_status
         {
-            (status.leader, status.reachability) = (before.leader, before.reachability);
+            (status.leader, status.reachability) = (previous.leader, previous.reachability);
         }
-        event::of_node(before.as_ref(), node, is_gone)
+        event::node_event(previous.as_ref(), node, removed)
     }
 
     /// Why what is known may not be true now. None while the managers confirm it.
-    pub fn doubt(&self, now: Now) -> Option<String> {
-        let age = match self.confirmed.map(|then| now.instant.saturating_duration_since(then)) {
-            Some(age) if age <= FRESH => return None,
-            Some(age) => format!("this was so {} ago", rough(age).to_lowercase()),
+    pub fn stale_warning(&self, now: Now) -> Option<String> {
+        let age = match self
+            .confirmed
+            .map(|confirmed_at| now.instant.saturating_duration_since(confirmed_at))
+        {
+            Some(age) if age <= STALE_AFTER => return None,
+            Some(age) => format!("this was so {} ago", human_duration(age).to_lowercase()),
             None => "nothing is known yet".to_owned(),
         };
-        Some(if self.silence.is_empty() { age } else { format!("{age}: {}", self.silence) })
+        Some(if self.last_error.is_empty() { age } else { format!("{age}: {}", self.last_error) })
     }
 }
 
@@ -153,23 +157,23 @@ fn by_id<T: Stored>(objects: Vec<T>) -> BTreeMap<String, T> {
 
 /// Takes a changed object over, and gives the one before it. None if the change is older than what is known: a list may be
 /// newer than the changes that come after it.
-fn take<T: Stored>(
-    known: &mut BTreeMap<String, T>,
+fn upsert<T: Stored>(
+    existing: &mut BTreeMap<String, T>,
     object: &T,
-    is_gone: bool,
+    removed: bool,
 ) -> Option<Option<T>> {
-    if known.get(object.id()).is_some_and(|known| known.version() > object.version()) {
+    if existing.get(object.id()).is_some_and(|existing| existing.version() > object.version()) {
         return None;
     }
-    Some(if is_gone {
-        known.remove(object.id())
+    Some(if removed {
+        existing.remove(object.id())
     } else {
-        known.insert(object.id().to_owned(), object.clone())
+        existing.insert(object.id().to_owned(), object.clone())
     })
 }
 
-fn newest(series: Vec<UsageSeries>) -> BTreeMap<String, UsageSample> {
-    let last = |mut one: UsageSeries| Some((one.id, one.samples.pop()?));
+fn latest_samples(series: Vec<UsageSeries>) -> BTreeMap<String, UsageSample> {
+    let last = |mut entry: UsageSeries| Some((entry.id, entry.samples.pop()?));
     series.into_iter().filter_map(last).collect()
 }
 
@@ -195,18 +199,18 @@ mod tests {
         }
     }
 
-    fn changed(node: Node, action: ChangeAction) -> News {
+    fn changed(node: Node, action: ChangeAction) -> Update {
         let object = Some(node.into_object());
-        News::Changed(vec![WatchEvent { action: action.into(), object, previous: None }])
+        Update::Changed(vec![WatchEvent { action: action.into(), object, previous: None }])
     }
 
     #[test]
-    fn changes_are_taken_over_and_told_unless_a_list_was_newer() {
+    fn applies_changes_unless_snapshot_is_newer() {
         let (mut state, now) = (State::default(), now());
         let mut leader = node(5, NodeState::NodeReady);
         leader.manager_status = Some(ManagerStatus { leader: true, ..ManagerStatus::default() });
         let (services, tasks) = (Vec::new(), Vec::new());
-        state.apply(News::Whole { nodes: vec![leader], services, tasks }, now);
+        state.apply(Update::Snapshot { nodes: vec![leader], services, tasks }, now);
         state.apply(changed(node(4, NodeState::NodeDown), ChangeAction::Updated), now);
         assert!(state.nodes["m1"].is_ready() && state.events.is_empty(), "{state:?}");
         state.apply(changed(node(6, NodeState::NodeDown), ChangeAction::Updated), now);
@@ -214,33 +218,33 @@ mod tests {
         assert!(state.nodes["m1"].manager_status.as_ref().is_some_and(|status| status.leader));
         state.apply(changed(node(6, NodeState::NodeDown), ChangeAction::Removed), now);
         assert!(state.nodes.is_empty());
-        let told: Vec<&str> = state.events.iter().map(|event| event.text.as_str()).collect();
-        assert_eq!(told, ["node m1: removed", "node m1: down"]);
+        let messages: Vec<&str> = state.events.iter().map(|event| event.text.as_str()).collect();
+        assert_eq!(messages, ["node m1: removed", "node m1: down"]);
     }
 
     #[test]
-    fn what_nobody_has_confirmed_for_two_seconds_is_old() {
+    fn state_is_stale_after_two_seconds() {
         let (mut state, now) = (State::default(), now());
         let later = |seconds| Now { instant: now.instant + Duration::from_secs(seconds), ..now };
-        assert_eq!(state.doubt(now).as_deref(), Some("nothing is known yet"));
-        state.apply(News::Unchanged, now);
-        assert_eq!(state.doubt(later(2)), None);
-        state.apply(News::Silent("no leader".into()), later(3));
-        let doubt = state.doubt(later(5));
-        assert_eq!(doubt.as_deref(), Some("this was so 5 seconds ago: no leader"));
-        state.apply(News::Unchanged, later(6));
-        assert_eq!(state.doubt(later(7)), None);
+        assert_eq!(state.stale_warning(now).as_deref(), Some("nothing is known yet"));
+        state.apply(Update::Unchanged, now);
+        assert_eq!(state.stale_warning(later(2)), None);
+        state.apply(Update::Unreachable("no leader".into()), later(3));
+        let warning = state.stale_warning(later(5));
+        assert_eq!(warning.as_deref(), Some("this was so 5 seconds ago: no leader"));
+        state.apply(Update::Unchanged, later(6));
+        assert_eq!(state.stale_warning(later(7)), None);
     }
 
     #[test]
-    fn only_the_newest_sample_counts() {
+    fn keeps_only_latest_usage_sample() {
         let sample = |nano_cpus| UsageSample { nano_cpus, ..UsageSample::default() };
         let series = UsageSeries { id: "m1".into(), samples: vec![sample(1), sample(2)] };
-        let used = GetUsageResponse { nodes: vec![series], ..GetUsageResponse::default() };
+        let usage = GetUsageResponse { nodes: vec![series], ..GetUsageResponse::default() };
         let mut state = State::default();
-        state.apply(News::Used(Some(used)), now());
-        assert_eq!(state.used.nodes["m1"].nano_cpus, 2);
-        state.apply(News::Used(None), now());
-        assert!(state.used.nodes.is_empty());
+        state.apply(Update::Usage(Some(usage)), now());
+        assert_eq!(state.usage.nodes["m1"].nano_cpus, 2);
+        state.apply(Update::Usage(None), now());
+        assert!(state.usage.nodes.is_empty());
     }
 }

@@ -2,9 +2,9 @@
 
 use std::cmp::Ordering;
 
-use swarm_api::text::on_one_line;
+use swarm_api::sanitize::escape_single_line;
 
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 /// Free columns of the screen between two cells.
 pub const GAP: u16 = 1;
@@ -31,12 +31,12 @@ pub struct Cell {
     pub text: String,
     pub tone: Tone,
     /// Orders it among the cells of its column, in place of the text.
-    weight: Option<u64>,
+    sort_key: Option<u64>,
 }
 
 impl Cell {
     pub fn new(text: &str) -> Self {
-        Self { text: on_one_line(text).into_owned(), ..Self::default() }
+        Self { text: escape_single_line(text).into_owned(), ..Self::default() }
     }
 
     /// That of a value which nobody has measured.
@@ -50,14 +50,14 @@ impl Cell {
     }
 
     #[must_use]
-    pub fn weight(self, weight: u64) -> Self {
-        Self { weight: Some(weight), ..self }
+    pub fn sort_key(self, sort_key: u64) -> Self {
+        Self { sort_key: Some(sort_key), ..self }
     }
 
-    pub fn order(&self, other: &Self) -> Ordering {
-        match (self.weight, other.weight) {
-            (None, None) => natural(&self.text, &other.text),
-            (own, others) => own.cmp(&others),
+    pub fn compare(&self, other: &Self) -> Ordering {
+        match (self.sort_key, other.sort_key) {
+            (None, None) => natural_cmp(&self.text, &other.text),
+            (left, right) => left.cmp(&right),
         }
     }
 }
@@ -79,38 +79,39 @@ pub struct Column {
     /// Whether it gets a part of what is left.
     grows: bool,
     /// Width of the narrowest pane that has it.
-    from: u16,
+    min_pane_width: u16,
     /// Whether the largest value comes first.
-    pub descends: bool,
+    pub is_descending: bool,
 }
 
 impl Column {
     pub const fn new(name: &'static str, width: u16) -> Self {
-        Self { name, width, grows: false, from: 0, descends: false }
+        Self { name, width, grows: false, min_pane_width: 0, is_descending: false }
     }
 
     pub const fn growing(self) -> Self {
         Self { grows: true, ..self }
     }
 
-    pub const fn only_from(self, from: u16) -> Self {
-        Self { from, ..self }
+    pub const fn min_pane_width(self, min_pane_width: u16) -> Self {
+        Self { min_pane_width, ..self }
     }
 
     pub const fn descending(self) -> Self {
-        Self { descends: true, ..self }
+        Self { is_descending: true, ..self }
     }
 }
 
 /// The columns that a pane of this width has, by their places, and the width of each.
-pub fn fit(columns: &[Column], room: u16) -> Vec<(usize, u16)> {
-    let shown = || columns.iter().enumerate().filter(|(_, column)| column.from <= room);
-    let needed: u16 = shown().map(|(_, column)| column.width + GAP).sum();
-    let growing = u16::try_from(shown().filter(|(_, column)| column.grows).count()).unwrap_or(0);
-    let spare = (room + GAP).saturating_sub(needed);
-    let part = spare.checked_div(growing).unwrap_or(0);
-    shown()
-        .map(|(place, column)| (place, column.width + if column.grows { part } else { 0 }))
+pub fn layout_columns(columns: &[Column], pane_width: u16) -> Vec<(usize, u16)> {
+    let visible =
+        || columns.iter().enumerate().filter(|(_, column)| column.min_pane_width <= pane_width);
+    let needed: u16 = visible().map(|(_, column)| column.width + GAP).sum();
+    let growing = u16::try_from(visible().filter(|(_, column)| column.grows).count()).unwrap_or(0);
+    let spare = (pane_width + GAP).saturating_sub(needed);
+    let extra = spare.checked_div(growing).unwrap_or(0);
+    visible()
+        .map(|(index, column)| (index, column.width + if column.grows { extra } else { 0 }))
         .collect()
 }
 
@@ -119,27 +120,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_of_a_pane_goes_to_the_columns_that_grow() {
+    fn distributes_spare_width_to_growing_columns() {
         let columns = [
             Column::new("NAME", 10).growing(),
             Column::new("CPU", 6),
-            Column::new("IMAGE", 10).growing().only_from(60),
+            Column::new("IMAGE", 10).growing().min_pane_width(60),
         ];
-        assert_eq!(fit(&columns, 40), [(0, 33), (1, 6)]);
-        assert_eq!(fit(&columns, 60), [(0, 26), (1, 6), (2, 26)]);
-        assert_eq!(fit(&columns, 5), [(0, 10), (1, 6)]);
+        assert_eq!(layout_columns(&columns, 40), [(0, 33), (1, 6)]);
+        assert_eq!(layout_columns(&columns, 60), [(0, 26), (1, 6), (2, 26)]);
+        assert_eq!(layout_columns(&columns, 5), [(0, 10), (1, 6)]);
     }
 
     #[test]
-    fn numbers_are_ordered_by_value_and_names_as_people_count() {
-        let size = |text, bytes| Cell::new(text).weight(bytes);
-        assert_eq!(size("900MiB", 900).order(&size("1.5GiB", 1500)), Ordering::Less);
-        assert_eq!(Cell::unknown().order(&size("0B", 0)), Ordering::Less);
-        assert_eq!(Cell::new("web2").order(&Cell::new("web10")), Ordering::Less);
+    fn sorts_by_value_and_natural_order() {
+        let size = |text, bytes| Cell::new(text).sort_key(bytes);
+        assert_eq!(size("900MiB", 900).compare(&size("1.5GiB", 1500)), Ordering::Less);
+        assert_eq!(Cell::unknown().compare(&size("0B", 0)), Ordering::Less);
+        assert_eq!(Cell::new("web2").compare(&Cell::new("web10")), Ordering::Less);
     }
 
     #[test]
-    fn no_cell_has_what_a_terminal_would_obey() {
+    fn cells_escape_control_characters() {
         assert_eq!(Cell::new("a\x1b[2J\nb").text, "a\\u{1b}[2J\\nb");
     }
 }

@@ -8,7 +8,7 @@ use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
-use swarm_ui::{Deploy, Deployed, Deployment};
+use swarm_web_ui::{Deploy, DeployFuture, Deployment};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
@@ -40,7 +40,7 @@ pub struct Subprocess {
 }
 
 impl Deploy for Subprocess {
-    fn deploy(&self, deployment: Deployment) -> Deployed {
+    fn deploy(&self, deployment: Deployment) -> DeployFuture {
         let target = self.target.clone();
         Box::pin(async move {
             let output = run(target, &deployment).await.map_err(|error| format!("{error:#}"))?;
@@ -65,19 +65,19 @@ async fn run(target: Vec<String>, deployment: &Deployment) -> Result<Output> {
     command.env_clear().envs(inherited.filter_map(|name| Some((name, std::env::var_os(name)?))));
     command.args(target).args(["stack", "deploy", "--isolated", "--compose-file=-"]);
     // The other pages show the progress.
-    command.arg(if deployment.is_dry() { "--dry-run" } else { "--detach=true" });
+    command.arg(if deployment.is_dry_run() { "--dry-run" } else { "--detach=true" });
     command.args(deployment.prune.then_some("--prune")).args(["--", &deployment.stack]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().context("run swarmctl stack deploy")?;
     // It waits for its input, so the limits apply before it parses anything.
-    limit(&child).context("limit the resources of swarmctl stack deploy")?;
+    set_limits(&child).context("limit the resources of swarmctl stack deploy")?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(deployment.file.as_bytes()).await?;
     }
     Ok(child.wait_with_output().await?)
 }
 
-fn limit(child: &Child) -> Result<()> {
+fn set_limits(child: &Child) -> Result<()> {
     let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let pid = pid.context("it has already exited")?;
     for (resource, max) in

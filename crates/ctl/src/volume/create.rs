@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::{CreateVolumeRequest, mount};
 
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::{labels, output};
 
 /// Flags of `volume create`.
@@ -30,13 +30,13 @@ impl CreateFlags {
         let options = labels::parse(&self.opt)?;
         mount::check_options(&options)?;
         let name = self.name.unwrap_or_else(swarm_api::id::random_id);
-        swarm_api::name::local(&name)?;
+        swarm_api::name::validate_volume(&name)?;
         let request = CreateVolumeRequest {
             name: name.clone(),
             labels: labels::parse(&self.label)?,
             options,
         };
-        local(client.volumes().create_volume(request).await)?;
+        local_response(client.volumes().create_volume(request).await)?;
         Ok(output::line(name)?)
     }
 }

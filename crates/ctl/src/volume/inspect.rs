@@ -6,13 +6,13 @@ use clap::Args;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
-use crate::inspect::{FormFlags, print};
+use crate::inspect::{FormatFlags, print};
 
 /// Flags of `volume inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormFlags,
+    form: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
     /// Volumes
@@ -24,13 +24,13 @@ impl InspectFlags {
     /// Shows the volumes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let (mut volumes, mut errors) = (Vec::new(), Vec::new());
         for volume in &self.volumes {
             match engine.get(path(&["volumes", volume], &[])).await {
-                Ok(volume) => found.push(volume),
+                Ok(volume) => volumes.push(volume),
                 Err(error) => errors.push(error),
             }
         }
-        print(&found, errors, &self.form)
+        print(&volumes, errors, &self.form)
     }
 }

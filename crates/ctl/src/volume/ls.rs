@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
-use crate::filter::{Filter, FilterSet, Keys, TRUTH};
+use crate::filter::{BOOL_VALUES, Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::order::natural;
+use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
-const FILTERS: Keys = Keys(&[("dangling", TRUTH), ("driver", &[]), ("label", &[]), ("name", &[])]);
+const FILTERS: FilterKeys =
+    FilterKeys(&[("dangling", BOOL_VALUES), ("driver", &[]), ("label", &[]), ("name", &[])]);
 
 /// Flags of `volume ls`.
 #[derive(Args, Debug)]
@@ -32,10 +33,11 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice()).json().to_string();
         let path = path(&["volumes"], &[("filters", &filters)]);
-        let found = self.node.engine(client).get(path).await?;
-        let mut volumes: Vec<&Value> = found["Volumes"].as_array().into_iter().flatten().collect();
+        let response = self.node.engine(client).get(path).await?;
+        let mut volumes: Vec<&Value> =
+            response["Volumes"].as_array().into_iter().flatten().collect();
         let name = |volume: &Value| volume["Name"].as_str().unwrap_or_default().to_owned();
-        volumes.sort_by(|a, b| natural(&name(a), &name(b)));
+        volumes.sort_by(|a, b| natural_cmp(&name(a), &name(b)));
         let rows = volumes.into_iter().map(row).collect();
         Listing { columns: COLUMNS, rows, key: "Name" }.print(&self.list)
     }
@@ -45,7 +47,7 @@ fn row(volume: &Value) -> Value {
     json!({
         "Driver": volume["Driver"],
         "Name": volume["Name"],
-        "Labels": labels::of_object(&volume["Labels"]),
+        "Labels": labels::join_json(&volume["Labels"]),
         "_Labels": volume["Labels"],
         "Mountpoint": volume["Mountpoint"],
         "Scope": volume["Scope"],

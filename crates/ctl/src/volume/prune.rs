@@ -8,10 +8,10 @@ use swarm_api::size::format_decimal;
 use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::path;
-use crate::filter::{Filter, FilterSet, Keys};
+use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::{input, output};
 
-const FILTERS: Keys = Keys(&[("label", &[]), ("label!", &[])]);
+const FILTERS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[])]);
 
 /// Flags of `volume prune`.
 #[derive(Args, Debug)]
@@ -32,9 +32,9 @@ pub struct PruneFlags {
 impl PruneFlags {
     /// Removes volumes that no container has.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let which = if self.all { "volumes" } else { "volumes without a name" };
-        let question = format!("This removes all {which} of the node that no container uses");
-        if !self.force && !input::confirmed(&question).await? {
+        let kind = if self.all { "volumes" } else { "volumes without a name" };
+        let prompt = format!("This removes all {kind} of the node that no container uses");
+        if !self.force && !input::confirm(&prompt).await? {
             return Ok(());
         }
         let mut filters = FilterSet::from(self.filter.as_slice()).json();
@@ -42,11 +42,11 @@ impl PruneFlags {
             filters["all"] = json!(["true"]);
         }
         let path = path(&["volumes", "prune"], &[("filters", &filters.to_string())]);
-        let done = self.node.engine(client).post(path, &Value::Null).await?;
-        for name in done["VolumesDeleted"].as_array().into_iter().flatten() {
+        let response = self.node.engine(client).post(path, &Value::Null).await?;
+        for name in response["VolumesDeleted"].as_array().into_iter().flatten() {
             output::line(name.as_str().unwrap_or_default())?;
         }
-        let freed = done["SpaceReclaimed"].as_u64().unwrap_or(0);
-        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(freed)))?)
+        let reclaimed = response["SpaceReclaimed"].as_u64().unwrap_or(0);
+        Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }
 }

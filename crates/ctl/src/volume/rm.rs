@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::RemoveVolumeRequest;
 
-use crate::client::{Client, local};
-use crate::failure::join;
+use crate::client::{Client, local_response};
+use crate::error::join_errors;
 use crate::output;
 
 /// Flags of `volume rm`.
@@ -25,11 +25,11 @@ impl RmFlags {
         let mut errors = Vec::new();
         for name in self.volumes {
             let request = RemoveVolumeRequest { name: name.clone(), force: self.force };
-            match local(client.volumes().remove_volume(request).await) {
+            match local_response(client.volumes().remove_volume(request).await) {
                 Ok(_) => output::line(name)?,
                 Err(error) => errors.push(error),
             }
         }
-        join(errors)
+        join_errors(errors)
     }
 }

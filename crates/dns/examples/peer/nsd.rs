@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 /// How long NSD may take to read its zone.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running NSD. It ends when dropped.
 pub struct Nsd {
@@ -23,12 +23,12 @@ pub struct Nsd {
 
 impl Nsd {
     /// Starts NSD with one process for queries, on the processors of the calling thread. None if it is not installed.
-    pub fn start(folder: &Path, names: &[(String, Ipv4Addr)]) -> io::Result<Option<Self>> {
+    pub fn start(dir: &Path, records: &[(String, Ipv4Addr)]) -> io::Result<Option<Self>> {
         // The socket is dropped at once, and nothing else takes the port meanwhile.
         let address = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        fs::write(folder.join("zone"), zone(names))?;
-        let config = folder.join("nsd.conf");
-        fs::write(&config, configuration(folder, address))?;
+        fs::write(dir.join("zone"), zone_file(records))?;
+        let config = dir.join("nsd.conf");
+        fs::write(&config, config_file(dir, address))?;
         let mut command = Command::new("nsd");
         command.arg("-d").arg("-c").arg(config).stdout(Stdio::null()).stderr(Stdio::null());
         let path = std::env::var("PATH").unwrap_or_default();
@@ -37,22 +37,22 @@ impl Nsd {
             process => process?,
         };
         let server = Self { process, address };
-        server.wait()?;
+        server.wait_ready()?;
         Ok(Some(server))
     }
 
     /// Waits until it answers.
-    fn wait(&self) -> io::Result<()> {
+    fn wait_ready(&self) -> io::Result<()> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         socket.connect(self.address)?;
         socket.set_read_timeout(Some(Duration::from_millis(50)))?;
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             // This query is for the name servers of the root.
-            let asked = socket.send(&[0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1]);
-            match asked.and_then(|_| socket.recv(&mut [0; 512])) {
+            let send_result = socket.send(&[0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1]);
+            match send_result.and_then(|_| socket.recv(&mut [0; 512])) {
                 Ok(_) => return Ok(()),
-                Err(error) if begun.elapsed() > TIMEOUT => return Err(error),
+                Err(error) if start.elapsed() > STARTUP_TIMEOUT => return Err(error),
                 Err(_) => thread::sleep(Duration::from_millis(10)),
             }
         }
@@ -67,21 +67,21 @@ impl Drop for Nsd {
     }
 }
 
-fn zone(names: &[(String, Ipv4Addr)]) -> String {
+fn zone_file(records: &[(String, Ipv4Addr)]) -> String {
     let mut text = "$ORIGIN .\n$TTL 10\n. SOA a. b. 1 3600 600 86400 60\n. NS a.\n".to_owned();
-    for (name, address) in names {
+    for (name, address) in records {
         // Writing to a string always succeeds.
         let _ = writeln!(text, "{name} A {address}");
     }
     text
 }
 
-fn configuration(folder: &Path, address: SocketAddr) -> String {
-    let (ip, port, folder) = (address.ip(), address.port(), folder.display());
+fn config_file(dir: &Path, address: SocketAddr) -> String {
+    let (ip, port, dir) = (address.ip(), address.port(), dir.display());
     format!(
         "server:\n ip-address: {ip}@{port}\n server-count: 1\n username: \"\"\n database: \"\"\n \
-         zonesdir: \"{folder}\"\n pidfile: \"{folder}/pid\"\n zonelistfile: \"{folder}/list\"\n \
-         xfrdfile: \"{folder}/xfrd\"\n xfrdir: \"{folder}\"\n rrl-ratelimit: 0\n \
+         zonesdir: \"{dir}\"\n pidfile: \"{dir}/pid\"\n zonelistfile: \"{dir}/list\"\n \
+         xfrdfile: \"{dir}/xfrd\"\n xfrdir: \"{dir}\"\n rrl-ratelimit: 0\n \
          minimal-responses: yes\nremote-control:\n control-enable: no\n\
          zone:\n name: \".\"\n zonefile: \"zone\"\n"
     )

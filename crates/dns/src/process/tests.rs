@@ -14,45 +14,45 @@ use crate::resolver::Scope;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 
-struct Started {
+struct TestServer {
     client: Client,
     thread: JoinHandle<io::Result<()>>,
     path: PathBuf,
 }
 
-impl Started {
+impl TestServer {
     fn start(dir: &Path, name: &str) -> Self {
         let path = dir.join(name);
-        let own = path.clone();
-        let thread = thread::spawn(move || run(&own));
-        let begun = Instant::now();
+        let socket_path = path.clone();
+        let thread = thread::spawn(move || run(&socket_path));
+        let start = Instant::now();
         let client = loop {
             match Client::connect(&path) {
                 Ok(client) => break client,
-                Err(error) => assert!(begun.elapsed() < TIMEOUT, "{error}"),
+                Err(error) => assert!(start.elapsed() < TIMEOUT, "{error}"),
             }
         };
         Self { client, thread, path }
     }
 
-    fn ask(&mut self, request: Request) -> Answer {
-        self.client.ask(&request, &[]).unwrap().0
+    fn call(&mut self, request: Request) -> Response {
+        self.client.call(&request, &[]).unwrap().0
     }
 
     fn serve(&mut self, sockets: &[OwnedFd]) {
         let mut zone = Zone::new("front");
         zone.insert("web", IpAddr::V4(ADDRESS));
-        self.ask(Request::Zone { network: "n1".into(), edition: 7, zone });
+        self.call(Request::Zone { network: "n1".into(), version: 7, zone });
         let scope = Scope { networks: vec!["n1".into()], ..Scope::default() };
         let files: Vec<_> = sockets.iter().map(AsFd::as_fd).collect();
         self.client
-            .ask(&Request::Serve { task: "t1".into(), work: Work::Names(scope) }, &files)
+            .call(&Request::Serve { task: "t1".into(), spec: WorkerSpec::Resolver(scope) }, &files)
             .unwrap();
     }
 
     fn stop(mut self, now: bool) {
         // The process may end before its answer is sent.
-        let _ = self.client.ask(&Request::Stop { now }, &[]);
+        let _ = self.client.call(&Request::Stop { now }, &[]);
         self.thread.join().unwrap().unwrap();
         assert!(!self.path.exists());
     }
@@ -69,77 +69,82 @@ fn sockets() -> (SocketAddr, Vec<OwnedFd>) {
 }
 
 #[test]
-fn a_container_is_handed_from_one_process_to_another_and_no_question_is_lost() {
+fn handover_between_processes_drops_no_queries() {
     let dir = tempfile::tempdir().unwrap();
     let (server, sockets) = sockets();
-    let mut first = Started::start(dir.path(), "1.sock");
+    let mut first = TestServer::start(dir.path(), "1.sock");
     first.serve(&sockets);
     drop(sockets);
-    let (done, asked) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (done, query_count) = (AtomicBool::new(false), AtomicUsize::new(0));
     thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
                 assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [ADDRESS].into());
-                asked.fetch_add(1, Ordering::Relaxed);
+                query_count.fetch_add(1, Ordering::Relaxed);
             }
         });
         for round in 2..20 {
-            let status = first.ask(Request::Status).status.unwrap();
+            let status = first.call(Request::Status).status.unwrap();
             assert_eq!(status.networks, [("n1".to_owned(), 7)].into());
             let task = "t1".to_owned();
             assert!(status.tasks.contains_key(&task));
             let (_, sockets) =
-                first.client.ask(&Request::Sockets { task: task.clone() }, &[]).unwrap();
-            let mut next = Started::start(dir.path(), &format!("{round}.sock"));
+                first.client.call(&Request::Sockets { task: task.clone() }, &[]).unwrap();
+            let mut next = TestServer::start(dir.path(), &format!("{round}.sock"));
             next.serve(&sockets);
-            first.ask(Request::Forget { task, now: false });
+            first.call(Request::StopWorker { task, now: false });
             std::mem::replace(&mut first, next).stop(false);
         }
         done.store(true, Ordering::Relaxed);
     });
-    assert!(asked.load(Ordering::Relaxed) > 0);
+    assert!(query_count.load(Ordering::Relaxed) > 0);
     first.stop(true);
 }
 
 #[test]
-fn a_process_says_what_it_cannot_do() {
+fn rejects_invalid_requests() {
     let dir = tempfile::tempdir().unwrap();
-    let mut running = Started::start(dir.path(), "1.sock");
-    let serve = Request::Serve { task: "t1".into(), work: Work::Names(Scope::default()) };
-    let refused = running.client.ask(&serve, &[]).unwrap_err().to_string();
-    assert_eq!(refused, "want two files with the work");
-    let refused = running.client.ask(&Request::Sockets { task: "t1".into() }, &[]).unwrap_err();
-    assert_eq!(refused.to_string(), "no task t1");
-    running.stop(false);
+    let mut instance = TestServer::start(dir.path(), "1.sock");
+    let serve = Request::Serve { task: "t1".into(), spec: WorkerSpec::Resolver(Scope::default()) };
+    let err = instance.client.call(&serve, &[]).unwrap_err().to_string();
+    assert_eq!(err, "want two files with the work");
+    let err = instance.client.call(&Request::Sockets { task: "t1".into() }, &[]).unwrap_err();
+    assert_eq!(err.to_string(), "no task t1");
+    instance.stop(false);
 }
 
 #[test]
-fn names_change_from_the_edition_that_is_known_only() {
+fn zone_update_requires_matching_base_version() {
     let dir = tempfile::tempdir().unwrap();
     let (server, sockets) = sockets();
-    let mut running = Started::start(dir.path(), "1.sock");
-    running.serve(&sockets);
+    let mut instance = TestServer::start(dir.path(), "1.sock");
+    instance.serve(&sockets);
     let new = [10, 0, 0, 3].into();
-    let mut change = |before| {
+    let mut change = |base_version| {
         let names = vec![("web".to_owned(), Some(vec![IpAddr::V4(new)]))];
-        let change = Change { names, ..Change::default() };
-        let request = Request::Change { network: "n1".into(), before, edition: before + 1, change };
-        running.client.ask(&request, &[]).map(drop).map_err(|error| error.to_string())
+        let change = ZoneChange { names, ..ZoneChange::default() };
+        let request = Request::Change {
+            network: "n1".into(),
+            base_version,
+            version: base_version + 1,
+            change,
+        };
+        instance.client.call(&request, &[]).map(drop).map_err(|error| error.to_string())
     };
     assert_eq!(change(6), Err("other names of n1".to_owned()));
     assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [ADDRESS].into());
     assert_eq!(change(7), Ok(()));
     assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [new].into());
-    assert_eq!(running.ask(Request::Status).status.unwrap().networks, [("n1".into(), 8)].into());
-    running.stop(true);
+    assert_eq!(instance.call(Request::Status).status.unwrap().networks, [("n1".into(), 8)].into());
+    instance.stop(true);
 }
 
 #[test]
-fn a_process_may_have_as_many_connections_as_the_system_lets_it() {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-    setrlimit(Resource::RLIMIT_NOFILE, most.min(200), most).unwrap();
+fn raises_open_file_limit() {
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit.min(200), hard_limit).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let running = Started::start(dir.path(), "1.sock");
-    assert_eq!(getrlimit(Resource::RLIMIT_NOFILE).unwrap(), (most, most));
-    running.stop(true);
+    let instance = TestServer::start(dir.path(), "1.sock");
+    assert_eq!(getrlimit(Resource::RLIMIT_NOFILE).unwrap(), (hard_limit, hard_limit));
+    instance.stop(true);
 }

@@ -12,77 +12,78 @@ use tokio_util::sync::CancellationToken;
 
 /// Most connections of one port at a time. This process also resolves names for all containers, and must not run out of file
 /// descriptors.
-pub(super) const SLOTS: usize = if cfg!(test) { 64 } else { 4096 };
+pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 64 } else { 4096 };
 /// Connections that one address keeps while it uses them. If it has more, they are ended for other addresses even if they are not
 /// idle.
-const SHARE: usize = SLOTS / 4;
+const FAIR_SHARE: usize = MAX_CONNECTIONS / 4;
 /// A connection is idle when nothing was sent on it for this long.
-const IDLE: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(10) };
+const IDLE_THRESHOLD: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(10) };
 
 /// The slots of one port. Clones share them.
 #[derive(Clone)]
 pub(super) struct Slots {
-    begun: Instant,
-    taken: Arc<Mutex<Taken>>,
+    created_at: Instant,
+    table: Arc<Mutex<SlotTable>>,
 }
 
 #[derive(Default)]
-struct Taken {
-    next: u64,
+struct SlotTable {
+    next_id: u64,
     connections: BTreeMap<u64, Connection>,
 }
 
 struct Connection {
     from: Ipv4Addr,
     last_active: Arc<AtomicU64>,
-    end: CancellationToken,
+    abort: CancellationToken,
 }
 
 /// The slot of one connection. It is freed when dropped.
 pub(super) struct Slot {
     slots: Slots,
-    number: u64,
+    id: u64,
     /// When something was sent last, in milliseconds since the slots were made.
     last_active: Arc<AtomicU64>,
     /// Cancelled when another connection gets the slot.
-    pub end: CancellationToken,
+    pub abort: CancellationToken,
 }
 
 /// A connection that may be ended.
 #[derive(Clone, Copy)]
 struct Candidate {
-    number: u64,
+    id: u64,
     from: Ipv4Addr,
     idle: Duration,
 }
 
 impl Slots {
     pub fn new() -> Self {
-        Self { begun: Instant::now(), taken: Arc::default() }
+        Self { created_at: Instant::now(), table: Arc::default() }
     }
 
     /// Takes a slot for a connection from this address. None if all are taken by connections that are in use.
-    pub fn take(&self, from: Ipv4Addr) -> Option<Slot> {
-        let (now, mut taken) = (self.now(), self.taken.lock());
-        if taken.connections.len() >= SLOTS {
-            let candidate = |(number, connection): (&u64, &Connection)| {
+    pub fn acquire(&self, from: Ipv4Addr) -> Option<Slot> {
+        let (now, mut table) = (self.now(), self.table.lock());
+        if table.connections.len() >= MAX_CONNECTIONS {
+            let candidate = |(id, connection): (&u64, &Connection)| {
                 let idle = now.saturating_sub(connection.last_active.load(Relaxed));
-                let (number, from) = (*number, connection.from);
-                Candidate { number, from, idle: Duration::from_millis(idle) }
+                let (id, from) = (*id, connection.from);
+                Candidate { id, from, idle: Duration::from_millis(idle) }
             };
-            let all: Vec<_> = taken.connections.iter().map(candidate).collect();
-            taken.connections.remove(&evicted(&all, from)?)?.end.cancel();
+            let candidates: Vec<_> = table.connections.iter().map(candidate).collect();
+            table.connections.remove(&select_victim(&candidates, from)?)?.abort.cancel();
         }
-        let number = taken.next;
-        taken.next += 1;
-        let (last_active, end) = (Arc::new(AtomicU64::new(now)), CancellationToken::new());
-        let connection = Connection { from, last_active: last_active.clone(), end: end.clone() };
-        taken.connections.insert(number, connection);
-        Some(Slot { slots: self.clone(), number, last_active, end })
+        let id = table.next_id;
+        table.next_id += 1;
+        let (last_active, abort) = (Arc::new(AtomicU64::new(now)), CancellationToken::new());
+        let connection =
+            Connection { from, last_active: last_active.clone(), abort: abort.clone() };
+        table.connections.insert(id, connection);
+        Some(Slot { slots: self.clone(), id, last_active, abort })
     }
 
     fn now(&self) -> u64 {
-        self.begun.elapsed().as_millis() as u64
+        self.created_at.elapsed().as_millis() as u64
     }
 }
 
@@ -95,20 +96,21 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.taken.lock().connections.remove(&self.number);
+        self.slots.table.lock().connections.remove(&self.id);
     }
 }
 
 /// The number of the connection that is ended for a new one from `from`.
-fn evicted(all: &[Candidate], from: Ipv4Addr) -> Option<u64> {
+fn select_victim(candidates: &[Candidate], from: Ipv4Addr) -> Option<u64> {
     let mut counts: HashMap<Ipv4Addr, usize> = HashMap::new();
-    all.iter().for_each(|candidate| *counts.entry(candidate.from).or_default() += 1);
+    candidates.iter().for_each(|candidate| *counts.entry(candidate.from).or_default() += 1);
     let count = |address: &Ipv4Addr| counts.get(address).copied().unwrap_or_default();
-    let may_end = |candidate: &&Candidate| {
-        candidate.idle >= IDLE || (count(&candidate.from) > SHARE && count(&from) < SHARE)
+    let is_evictable = |candidate: &&Candidate| {
+        candidate.idle >= IDLE_THRESHOLD
+            || (count(&candidate.from) > FAIR_SHARE && count(&from) < FAIR_SHARE)
     };
-    let evicted = all.iter().filter(may_end);
-    evicted.max_by_key(|candidate| (count(&candidate.from), candidate.idle)).map(|c| c.number)
+    let evictable = candidates.iter().filter(is_evictable);
+    evictable.max_by_key(|candidate| (count(&candidate.from), candidate.idle)).map(|c| c.id)
 }
 
 #[cfg(test)]
@@ -120,26 +122,27 @@ mod tests {
     }
 
     #[test]
-    fn the_address_with_the_most_connections_loses_the_one_that_is_idle_the_longest() {
-        let idle = |number: u64, from: u8, seconds: u64| {
+    fn evicts_longest_idle_connection_of_busiest_address() {
+        let idle = |id: u64, from: u8, seconds: u64| {
             let idle = Duration::from_secs(seconds);
-            Candidate { number, from: address(from), idle }
+            Candidate { id, from: address(from), idle }
         };
-        let all = [idle(1, 1, 900), idle(2, 2, 50), idle(3, 2, 60), idle(4, 3, 70)];
-        assert_eq!(evicted(&all, address(9)), Some(3));
-        assert_eq!(evicted(&all[..2], address(9)), Some(1));
-        assert_eq!(evicted(&[], address(9)), None);
+        let candidates = [idle(1, 1, 900), idle(2, 2, 50), idle(3, 2, 60), idle(4, 3, 70)];
+        assert_eq!(select_victim(&candidates, address(9)), Some(3));
+        assert_eq!(select_victim(&candidates[..2], address(9)), Some(1));
+        assert_eq!(select_victim(&[], address(9)), None);
     }
 
     #[test]
-    fn a_slot_is_free_again_when_its_connection_has_ended() {
+    fn dropping_slot_releases_it() {
         let slots = Slots::new();
-        let mut held: Vec<Slot> = (0..SLOTS).filter_map(|_| slots.take(address(1))).collect();
-        held.truncate(SLOTS - 1);
-        let other = slots.take(address(2)).unwrap();
-        assert!(held.iter().all(|slot| !slot.end.is_cancelled()));
-        let next = slots.take(address(3)).unwrap();
-        assert_eq!(held.iter().filter(|slot| slot.end.is_cancelled()).count(), 1);
-        assert!(!other.end.is_cancelled() && !next.end.is_cancelled());
+        let mut acquired: Vec<Slot> =
+            (0..MAX_CONNECTIONS).filter_map(|_| slots.acquire(address(1))).collect();
+        acquired.truncate(MAX_CONNECTIONS - 1);
+        let other = slots.acquire(address(2)).unwrap();
+        assert!(acquired.iter().all(|slot| !slot.abort.is_cancelled()));
+        let next = slots.acquire(address(3)).unwrap();
+        assert_eq!(acquired.iter().filter(|slot| slot.abort.is_cancelled()).count(), 1);
+        assert!(!other.abort.is_cancelled() && !next.abort.is_cancelled());
     }
 }

@@ -11,7 +11,7 @@ use crate::zone::Zone;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Running {
+struct TestResolver {
     address: SocketAddr,
     catalog: Catalog,
     cancel: CancellationToken,
@@ -28,7 +28,7 @@ fn sockets() -> (std::net::UdpSocket, std::net::TcpListener) {
     }
 }
 
-fn start(upstreams: Vec<SocketAddr>, internal: bool) -> Running {
+fn start(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
     let (udp, tcp) = sockets();
     let address = udp.local_addr().unwrap();
     let catalog = Catalog::default();
@@ -42,22 +42,22 @@ fn start(upstreams: Vec<SocketAddr>, internal: bool) -> Running {
     let cancel = CancellationToken::new();
     let task =
         tokio::spawn(serve(udp, tcp, scope, catalog.clone(), Cache::default(), cancel.clone()));
-    Running { address, catalog, cancel, task }
+    TestResolver { address, catalog, cancel, task }
 }
 
 #[tokio::test]
-async fn a_name_with_many_addresses_resolves_to_all_of_them() {
-    let running = start(vec![], false);
-    let server = running.address;
-    let ask = |name: &'static str| {
+async fn resolves_all_addresses_of_large_record_set() {
+    let resolver = start(vec![], false);
+    let server = resolver.address;
+    let resolve = |name: &'static str| {
         tokio::task::spawn_blocking(move || crate::resolve(server, name, TIMEOUT).unwrap())
     };
-    assert_eq!(ask("web").await.unwrap(), [Ipv4Addr::new(10, 0, 0, 2)].into());
-    assert_eq!(ask("tasks.web").await.unwrap().len(), 200);
-    running.stop().await;
+    assert_eq!(resolve("web").await.unwrap(), [Ipv4Addr::new(10, 0, 0, 2)].into());
+    assert_eq!(resolve("tasks.web").await.unwrap().len(), 200);
+    resolver.stop().await;
 }
 
-impl Running {
+impl TestResolver {
     async fn stop(self) {
         self.cancel.cancel();
         tokio::time::timeout(TIMEOUT, self.task).await.unwrap().unwrap().unwrap();
@@ -70,7 +70,7 @@ fn query(id: u16, name: &str) -> Vec<u8> {
     message.to_vec().unwrap()
 }
 
-async fn ask(address: SocketAddr, query: &[u8]) -> Message {
+async fn query_udp(address: SocketAddr, query: &[u8]) -> Message {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     socket.connect(address).await.unwrap();
     socket.send(query).await.unwrap();
@@ -79,7 +79,7 @@ async fn ask(address: SocketAddr, query: &[u8]) -> Message {
     Message::from_vec(&buffer[..size]).unwrap()
 }
 
-async fn ask_tcp(stream: &mut TcpStream, query: &[u8]) -> Message {
+async fn query_tcp(stream: &mut TcpStream, query: &[u8]) -> Message {
     write_message(stream, query).await.unwrap();
     let reply = tokio::time::timeout(TIMEOUT, read_message(stream)).await.unwrap().unwrap();
     Message::from_vec(&reply).unwrap()
@@ -108,9 +108,9 @@ fn upstream(code: ResponseCode) -> SocketAddr {
         loop {
             let (size, client) = udp.recv_from(&mut buffer).await.unwrap();
             // A forged reply with another id comes first and must be ignored.
-            let mut forged = upstream_reply(&buffer[..size], ResponseCode::NXDomain);
-            forged[0] ^= 0xff;
-            udp.send_to(&forged, client).await.unwrap();
+            let mut spoofed = upstream_reply(&buffer[..size], ResponseCode::NXDomain);
+            spoofed[0] ^= 0xff;
+            udp.send_to(&spoofed, client).await.unwrap();
             udp.send_to(&upstream_reply(&buffer[..size], code), client).await.unwrap();
         }
     });
@@ -125,42 +125,42 @@ fn upstream(code: ResponseCode) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_name_is_denied_only_when_the_names_of_all_networks_are_known() {
-    let running = start(vec![upstream(ResponseCode::NXDomain)], false);
-    let code = async || ask(running.address, &query(6, "new.")).await.metadata.response_code;
+async fn returns_nxdomain_only_when_all_zones_are_loaded() {
+    let resolver = start(vec![upstream(ResponseCode::NXDomain)], false);
+    let code = async || query_udp(resolver.address, &query(6, "new.")).await.metadata.response_code;
     assert_eq!(code().await, ResponseCode::NXDomain);
-    running.catalog.remove("net1");
+    resolver.catalog.remove("net1");
     assert_eq!(code().await, ResponseCode::ServFail);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn names_are_answered_from_memory_and_follow_the_catalog() {
-    let running = start(Vec::new(), false);
-    let reply = ask(running.address, &query(5, "web.")).await;
+async fn reflects_catalog_updates() {
+    let resolver = start(Vec::new(), false);
+    let reply = query_udp(resolver.address, &query(5, "web.")).await;
     assert_eq!(reply.answers[0].data, RData::A(A::new(10, 0, 0, 2)));
 
     let mut zone = Zone::new("front");
     zone.insert("web", IpAddr::from([10, 0, 0, 99]));
-    running.catalog.set("net1", zone);
-    let reply = ask(running.address, &query(6, "web.")).await;
+    resolver.catalog.set("net1", zone);
+    let reply = query_udp(resolver.address, &query(6, "web.")).await;
     assert_eq!(reply.answers[0].data, RData::A(A::new(10, 0, 0, 99)));
 
-    running.catalog.remove("net1");
-    let reply = ask(running.address, &query(7, "web.")).await;
+    resolver.catalog.remove("net1");
+    let reply = query_udp(resolver.address, &query(7, "web.")).await;
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn queries_that_wait_together_are_each_answered_to_who_asked() {
-    let running = start(vec![], false);
+async fn batched_replies_reach_correct_clients() {
+    let resolver = start(vec![], false);
     let clients = [0, 1].map(|_| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
     // These are more than one batch. The resolver runs only while this test waits.
-    let ids = 0..BATCH as u16 + 9;
+    let ids = 0..BATCH_SIZE as u16 + 9;
     for id in ids.clone() {
         let client = &clients[usize::from(id % 2)];
-        client.send_to(&query(id, "web."), running.address).unwrap();
+        client.send_to(&query(id, "web."), resolver.address).unwrap();
     }
     let received = tokio::task::spawn_blocking(move || {
         let receive = |id: u16| {
@@ -173,50 +173,50 @@ async fn queries_that_wait_together_are_each_answered_to_who_asked() {
         ids.clone().map(receive).eq(ids)
     });
     assert!(received.await.unwrap());
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn a_truncated_answer_is_whole_over_tcp_and_one_connection_takes_many_queries() {
-    let running = start(vec![upstream(ResponseCode::NoError)], false);
-    let truncated = ask(running.address, &query(1, "tasks.web.")).await;
+async fn tcp_returns_full_reply_and_reuses_connection() {
+    let resolver = start(vec![upstream(ResponseCode::NoError)], false);
+    let truncated = query_udp(resolver.address, &query(1, "tasks.web.")).await;
     assert!(truncated.metadata.truncation);
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
-    let whole = ask_tcp(&mut stream, &query(2, "tasks.web.")).await;
-    assert_eq!(whole.answers.len(), 200);
-    let forwarded = ask_tcp(&mut stream, &query(3, "example.org.")).await;
+    let mut stream = TcpStream::connect(resolver.address).await.unwrap();
+    let complete = query_tcp(&mut stream, &query(2, "tasks.web.")).await;
+    assert_eq!(complete.answers.len(), 200);
+    let forwarded = query_tcp(&mut stream, &query(3, "example.org.")).await;
     assert_eq!(forwarded.answers[0].data, RData::A(A::new(192, 0, 2, 1)));
     assert_eq!(forwarded.metadata.id, 3);
     drop(stream);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn unknown_names_go_to_the_next_upstream_after_a_failure() {
+async fn tries_next_upstream_after_failure() {
     let upstreams = vec![
         upstream(ResponseCode::ServFail),
         upstream(ResponseCode::Refused),
         upstream(ResponseCode::NoError),
     ];
-    let running = start(upstreams, false);
-    let reply = ask(running.address, &query(9, "example.org.")).await;
+    let resolver = start(upstreams, false);
+    let reply = query_udp(resolver.address, &query(9, "example.org.")).await;
     assert_eq!(reply.answers[0].data, RData::A(A::new(192, 0, 2, 1)));
     assert_eq!(reply.metadata.id, 9);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn a_silent_upstream_is_passed_over_and_a_denial_is_final() {
-    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let upstreams = vec![silent.local_addr().unwrap(), upstream(ResponseCode::NXDomain)];
-    let running = start(upstreams, false);
-    let reply = ask(running.address, &query(4, "nowhere.example.")).await;
+async fn skips_unresponsive_upstream_and_accepts_nxdomain() {
+    let unresponsive = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let upstreams = vec![unresponsive.local_addr().unwrap(), upstream(ResponseCode::NXDomain)];
+    let resolver = start(upstreams, false);
+    let reply = query_udp(resolver.address, &query(4, "nowhere.example.")).await;
     assert_eq!(reply.metadata.response_code, ResponseCode::NXDomain);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn an_upstream_that_answers_over_tcp_only_is_asked_so() {
+async fn falls_back_to_tcp_upstream() {
     let (udp, tcp) = sockets();
     let address = udp.local_addr().unwrap();
     tcp.set_nonblocking(true).unwrap();
@@ -233,20 +233,20 @@ async fn an_upstream_that_answers_over_tcp_only_is_asked_so() {
             write_message(&mut stream, &reply).await.unwrap();
         }
     });
-    let running = start(vec![address], false);
+    let resolver = start(vec![address], false);
     // At first the server does not answer datagrams. Then its UDP port is closed.
-    let reply = ask(running.address, &query(4, "db.example.")).await;
+    let reply = query_udp(resolver.address, &query(4, "db.example.")).await;
     assert_eq!(reply.answers.len(), 1);
     drop(udp);
-    let reply = ask(running.address, &query(5, "app.example.")).await;
+    let reply = query_udp(resolver.address, &query(5, "app.example.")).await;
     assert_eq!(reply.answers.len(), 1);
-    let reply = ask(running.address, &query(6, "long.example.")).await;
+    let reply = query_udp(resolver.address, &query(6, "long.example.")).await;
     assert!(reply.metadata.truncation && reply.answers.is_empty(), "{reply:?}");
-    running.stop().await;
+    resolver.stop().await;
 }
 
 /// Replies so late that a client has repeated its query.
-async fn answer_slowly(server: UdpSocket) {
+async fn respond_slowly(server: UdpSocket) {
     let mut buffer = [0; 2048];
     while let Ok((size, client)) = server.recv_from(&mut buffer).await {
         tokio::time::sleep(Duration::from_millis(2500)).await;
@@ -256,32 +256,32 @@ async fn answer_slowly(server: UdpSocket) {
 }
 
 #[tokio::test]
-async fn a_slow_upstream_is_waited_for_as_long_as_a_client_does() {
+async fn waits_for_slow_upstream() {
     let (udp, _tcp) = sockets();
     let address = udp.local_addr().unwrap();
     udp.set_nonblocking(true).unwrap();
-    tokio::spawn(answer_slowly(UdpSocket::from_std(udp).unwrap()));
-    let running = start(vec![address], false);
-    let reply = ask(running.address, &query(4, "slow.example.")).await;
+    tokio::spawn(respond_slowly(UdpSocket::from_std(udp).unwrap()));
+    let resolver = start(vec![address], false);
+    let reply = query_udp(resolver.address, &query(4, "slow.example.")).await;
     assert_eq!(reply.answers.len(), 1);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn an_internal_scope_forwards_nothing() {
-    let running = start(vec![upstream(ResponseCode::NoError)], true);
-    let reply = ask(running.address, &query(4, "example.org.")).await;
+async fn internal_scope_disables_forwarding() {
+    let resolver = start(vec![upstream(ResponseCode::NoError)], true);
+    let reply = query_udp(resolver.address, &query(4, "example.org.")).await;
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
     assert_eq!(reply.metadata.id, 4);
-    running.stop().await;
+    resolver.stop().await;
 }
 
 #[tokio::test]
-async fn more_forwards_than_the_bound_are_refused_and_the_others_are_answered_before_the_end() {
-    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let running = start(vec![silent.local_addr().unwrap()], false);
+async fn rejects_excess_forwards_and_drains_on_shutdown() {
+    let unresponsive = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let resolver = start(vec![unresponsive.local_addr().unwrap()], false);
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    socket.connect(running.address).await.unwrap();
+    socket.connect(resolver.address).await.unwrap();
     for id in 0..=u16::try_from(MAX_FORWARDS).unwrap() {
         socket.send(&query(id, "example.org.")).await.unwrap();
     }
@@ -289,7 +289,7 @@ async fn more_forwards_than_the_bound_are_refused_and_the_others_are_answered_be
     let size = tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.unwrap().unwrap();
     let reply = Message::from_vec(&buffer[..size]).unwrap();
     assert_eq!(reply.metadata.response_code, ResponseCode::Refused);
-    running.stop().await;
+    resolver.stop().await;
     let size = tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.unwrap().unwrap();
     let reply = Message::from_vec(&buffer[..size]).unwrap();
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);

@@ -1,4 +1,4 @@
-//! One process of `swarmd-names`: how it is found or started, and what it has. All calls block.
+//! One process of `swarmd-dns`: how it is found or started, and what it has. All calls block.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,17 +13,17 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use super::NamesPlace;
+use super::DnsProcessConfig;
 use crate::client::Client;
-use crate::protocol::{Program, Request, Status, Work};
-use crate::{Change, Zone};
+use crate::protocol::{BinaryId, Request, Status, WorkerSpec};
+use crate::{Zone, ZoneChange};
 
 /// Suffix of the sockets' names.
-const SUFFIX: &str = "sock";
+const SOCKET_EXTENSION: &str = "sock";
 /// Longest wait for a process to start or to end.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts to reach a process.
-const POLL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The sockets for one piece of work: UDP and TCP for names, or the two ends of a relay.
 pub type Sockets = [OwnedFd; 2];
@@ -32,9 +32,9 @@ pub type Sockets = [OwnedFd; 2];
 pub(super) struct VersionedZone {
     pub zone: Zone,
     /// Random number that tells this state of the zone from others.
-    pub edition: u64,
+    pub version: u64,
     /// The last change, with the edition that it applies to. A process that has this edition needs no more than the change.
-    pub change: Option<(u64, Change)>,
+    pub change: Option<(u64, ZoneChange)>,
 }
 
 pub(super) struct Process {
@@ -44,63 +44,64 @@ pub(super) struct Process {
     watch: Client,
     /// Set when this daemon closes the second connection itself.
     is_closing: Arc<AtomicBool>,
-    pub program: Program,
+    pub binary_id: BinaryId,
     pub networks: BTreeMap<String, u64>,
-    pub tasks: BTreeMap<String, Work>,
+    pub tasks: BTreeMap<String, WorkerSpec>,
 }
 
 /// Finds the processes whose sockets are in `dir`: usually one, and two while a new one takes over from an old one.
-pub(super) fn find(dir: &Path, ended: &Arc<Notify>) -> io::Result<Vec<Process>> {
-    let mut found = Vec::new();
-    for path in sockets(dir)? {
-        match Process::connect(path.clone(), ended) {
-            Ok(process) => found.push(process),
-            Err(error) if is_gone(&error) => remove(&path)?,
-            Err(error) => return Err(named("speak with swarmd-names", error)),
+pub(super) fn find(dir: &Path, exited: &Arc<Notify>) -> io::Result<Vec<Process>> {
+    let mut processes = Vec::new();
+    for path in socket_paths(dir)? {
+        match Process::connect(path.clone(), exited) {
+            Ok(process) => processes.push(process),
+            Err(error) if is_disconnected(&error) => remove(&path)?,
+            Err(error) => return Err(with_context("speak with swarmd-dns", error)),
         }
     }
-    Ok(found)
+    Ok(processes)
 }
 
 /// Ends the processes whose sockets are in `dir`, and waits for their end.
-pub(super) fn end_all(dir: &Path) -> io::Result<()> {
-    for path in sockets(dir)? {
+pub(super) fn stop_all(dir: &Path) -> io::Result<()> {
+    for path in socket_paths(dir)? {
         match Client::connect(&path) {
             Ok(mut client) => {
                 // The process may end before its answer arrives.
-                let _ = client.ask(&Request::Stop { now: true }, &[]);
-                wait_end(&path)?;
+                let _ = client.call(&Request::Stop { now: true }, &[]);
+                wait_for_exit(&path)?;
             }
-            Err(error) if is_gone(&error) => remove(&path)?,
-            Err(error) => return Err(named("end swarmd-names", error)),
+            Err(error) if is_disconnected(&error) => remove(&path)?,
+            Err(error) => return Err(with_context("end swarmd-dns", error)),
         }
     }
     Ok(())
 }
 
-fn wait_end(path: &Path) -> io::Result<()> {
-    let begun = Instant::now();
+fn wait_for_exit(path: &Path) -> io::Result<()> {
+    let start = Instant::now();
     while Client::connect(path).is_ok() {
-        if begun.elapsed() > TIMEOUT {
-            return Err(io::Error::other("swarmd-names does not end"));
+        if start.elapsed() > TIMEOUT {
+            return Err(io::Error::other("swarmd-dns does not end"));
         }
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-fn sockets(dir: &Path) -> io::Result<Vec<PathBuf>> {
+fn socket_paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
     let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    let is_socket = |path: &PathBuf| path.extension().is_some_and(|found| found == SUFFIX);
+    let is_socket =
+        |path: &PathBuf| path.extension().is_some_and(|extension| extension == SOCKET_EXTENSION);
     paths.filter(|path| path.as_ref().map_or(true, is_socket)).collect()
 }
 
 /// Whether the error means that there is no process behind the socket any more.
-fn is_gone(error: &io::Error) -> bool {
+fn is_disconnected(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
     matches!(
         error.kind(),
@@ -115,53 +116,53 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-fn named(what: &str, error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{what}: {error}"))
+fn with_context(context: &str, error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{context}: {error}"))
 }
 
 impl Process {
-    fn connect(path: PathBuf, ended: &Arc<Notify>) -> io::Result<Self> {
+    fn connect(path: PathBuf, exited: &Arc<Notify>) -> io::Result<Self> {
         let mut client = Client::connect(&path)?;
-        let status = client.ask(&Request::Status, &[])?.0.status;
-        let Status { program, networks, tasks, .. } = status.unwrap_or_default();
+        let status = client.call(&Request::Status, &[])?.0.status;
+        let Status { binary_id, networks, tasks, .. } = status.unwrap_or_default();
         let watch = Client::connect(&path)?;
-        let (mut waiting, ended) = (watch.share()?, ended.clone());
+        let (mut monitor, exited) = (watch.try_clone()?, exited.clone());
         let is_closing = Arc::new(AtomicBool::new(false));
         let closing = is_closing.clone();
         thread::Builder::new().name("names-watch".to_owned()).spawn(move || {
-            waiting.wait_end();
+            monitor.wait_closed();
             if !closing.load(Ordering::Relaxed) {
-                ended.notify_one();
+                exited.notify_one();
             }
         })?;
-        Ok(Self { path, client, watch, is_closing, program, networks, tasks })
+        Ok(Self { path, client, watch, is_closing, binary_id, networks, tasks })
     }
 
-    pub fn start(place: &NamesPlace, ended: &Arc<Notify>) -> io::Result<Self> {
-        fs::create_dir_all(&place.dir)?;
-        let path = place.dir.join(format!("{:08x}.{SUFFIX}", rand::random::<u32>()));
-        let Some((program, arguments)) = place.command.split_first() else {
+    pub fn start(config: &DnsProcessConfig, exited: &Arc<Notify>) -> io::Result<Self> {
+        fs::create_dir_all(&config.dir)?;
+        let path = config.dir.join(format!("{:08x}.{SOCKET_EXTENSION}", rand::random::<u32>()));
+        let Some((binary, args)) = config.command.split_first() else {
             return Err(io::Error::other("no program to answer for names"));
         };
-        let started = Command::new(program).args(arguments).arg(&path).stdin(Stdio::null()).spawn();
-        let mut child =
-            started.map_err(|error| named(&format!("start {}", program.display()), error))?;
-        let begun = Instant::now();
+        let spawn_result = Command::new(binary).args(args).arg(&path).stdin(Stdio::null()).spawn();
+        let mut child = spawn_result
+            .map_err(|error| with_context(&format!("start {}", binary.display()), error))?;
+        let start = Instant::now();
         let process = loop {
-            match Self::connect(path.clone(), ended) {
+            match Self::connect(path.clone(), exited) {
                 Ok(process) => break process,
-                Err(error) if begun.elapsed() > TIMEOUT => {
+                Err(error) if start.elapsed() > TIMEOUT => {
                     child.kill()?;
                     child.wait()?;
-                    return Err(named("reach swarmd-names", error));
+                    return Err(with_context("reach swarmd-dns", error));
                 }
                 Err(_) => {}
             }
             if let Some(status) = child.try_wait()? {
-                let why = format!("swarmd-names ended at once ({status}), see the log");
-                return Err(io::Error::other(why));
+                let message = format!("swarmd-dns ended at once ({status}), see the log");
+                return Err(io::Error::other(message));
             }
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         };
         // A thread waits for the end of the child, which would stay a zombie otherwise.
         thread::Builder::new().name("names-end".to_owned()).spawn(move || child.wait())?;
@@ -169,13 +170,13 @@ impl Process {
     }
 
     /// Questions that it was asked since it began.
-    pub fn questions(&mut self) -> io::Result<u64> {
-        let status = self.client.ask(&Request::Status, &[])?.0.status;
-        Ok(status.map_or(0, |status| status.questions))
+    pub fn query_count(&mut self) -> io::Result<u64> {
+        let status = self.client.call(&Request::Status, &[])?.0.status;
+        Ok(status.map_or(0, |status| status.query_count))
     }
 
-    pub fn answers(&mut self) -> bool {
-        self.client.ask(&Request::Status, &[]).is_ok()
+    pub fn is_responsive(&mut self) -> bool {
+        self.client.call(&Request::Status, &[]).is_ok()
     }
 
     pub fn path(&self) -> &Path {
@@ -184,43 +185,43 @@ impl Process {
 
     /// Sends the names of a network, or only the last change if the process has all others.
     pub fn set_zone(&mut self, network: &str, new: &VersionedZone) -> io::Result<()> {
-        let (known, edition) = (self.networks.get(network), new.edition);
-        let change = new.change.as_ref().filter(|(before, _)| known == Some(before));
+        let (current, version) = (self.networks.get(network), new.version);
+        let change = new.change.as_ref().filter(|(base_version, _)| current == Some(base_version));
         let network = network.to_owned();
         let request = match change.cloned() {
-            Some((before, change)) => {
-                Request::Change { network: network.clone(), before, edition, change }
+            Some((base_version, change)) => {
+                Request::Change { network: network.clone(), base_version, version, change }
             }
-            None => Request::Zone { network: network.clone(), edition, zone: new.zone.clone() },
+            None => Request::Zone { network: network.clone(), version, zone: new.zone.clone() },
         };
-        self.client.ask(&request, &[])?;
-        self.networks.insert(network, edition);
+        self.client.call(&request, &[])?;
+        self.networks.insert(network, version);
         Ok(())
     }
 
     pub fn remove_zone(&mut self, network: &str) -> io::Result<()> {
-        self.client.ask(&Request::Remove { network: network.to_owned() }, &[])?;
+        self.client.call(&Request::Remove { network: network.to_owned() }, &[])?;
         self.networks.remove(network);
         Ok(())
     }
 
-    pub fn serve(&mut self, task: &str, work: &Work, sockets: &Sockets) -> io::Result<()> {
+    pub fn serve(&mut self, task: &str, spec: &WorkerSpec, sockets: &Sockets) -> io::Result<()> {
         let sockets: Vec<BorrowedFd<'_>> = sockets.iter().map(AsFd::as_fd).collect();
-        let request = Request::Serve { task: task.to_owned(), work: work.clone() };
-        self.client.ask(&request, &sockets)?;
-        self.tasks.insert(task.to_owned(), work.clone());
+        let request = Request::Serve { task: task.to_owned(), spec: spec.clone() };
+        self.client.call(&request, &sockets)?;
+        self.tasks.insert(task.to_owned(), spec.clone());
         Ok(())
     }
 
     /// Copies of the sockets with which it serves a task.
     pub fn sockets(&mut self, task: &str) -> io::Result<Sockets> {
-        let (_, files) = self.client.ask(&Request::Sockets { task: task.to_owned() }, &[])?;
-        files.try_into().map_err(|_| io::Error::other("swarmd-names gave no sockets"))
+        let (_, fds) = self.client.call(&Request::Sockets { task: task.to_owned() }, &[])?;
+        fds.try_into().map_err(|_| io::Error::other("swarmd-dns gave no sockets"))
     }
 
     /// Stops serving a task. With `now`, queries that wait are dropped; without, another process goes on with them.
-    pub fn forget(&mut self, task: &str, now: bool) -> io::Result<()> {
-        self.client.ask(&Request::Forget { task: task.to_owned(), now }, &[])?;
+    pub fn stop_worker(&mut self, task: &str, now: bool) -> io::Result<()> {
+        self.client.call(&Request::StopWorker { task: task.to_owned(), now }, &[])?;
         self.tasks.remove(task);
         Ok(())
     }
@@ -228,13 +229,13 @@ impl Process {
     /// Has the process end when it has answered its last queries.
     pub fn retire(mut self) {
         // The process may end before its answer arrives.
-        let _ = self.client.ask(&Request::Stop { now: false }, &[]);
+        let _ = self.client.call(&Request::Stop { now: false }, &[]);
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
         self.is_closing.store(true, Ordering::Relaxed);
-        self.watch.hang_up();
+        self.watch.close();
     }
 }

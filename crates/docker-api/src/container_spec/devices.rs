@@ -6,52 +6,54 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 /// GPUs of the vendors that `--gpus` may mean.
-const GPUS: &[&str] = &["nvidia.com/gpu", "amd.com/gpu"];
+const GPU_KINDS: &[&str] = &["nvidia.com/gpu", "amd.com/gpu"];
 /// What may be asked of a GPU: its vendor's tools bring all of it.
-const ABILITIES: &[&str] =
+const GPU_CAPABILITIES: &[&str] =
     &["gpu", "nvidia", "amd", "compute", "compat32", "graphics", "utility", "video", "display"];
 /// Most GPUs that may be asked for by their number: each gets a name, and no machine has as many.
-const MOST: i32 = 1024;
+const MAX_GPU_COUNT: i32 = 1024;
 
 /// One of them.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Request {
+pub enum DeviceRequest {
     /// By their whole names.
     Named(Vec<String>),
     /// GPUs by their names alone. The text is for people if there is none.
     Gpus(Vec<String>, String),
 }
 
-pub(super) fn read(mut request: Fields) -> Result<Request> {
-    let driver = request.text("Driver")?;
-    let names = request.texts("DeviceIDs")?;
+pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
+    let driver = request.string("Driver")?;
+    let names = request.strings("DeviceIDs")?;
     let count = request.number::<i32>("Count")?.unwrap_or(0);
-    let capabilities = request.lists("Capabilities")?;
-    request.refuse("Options")?;
+    let capabilities = request.string_lists("Capabilities")?;
+    request.reject_if_set("Options")?;
     if count != 0 && !names.is_empty() {
         return Err(Error::invalid("cannot set both Count and DeviceIDs on device request"));
     }
-    if count > MOST {
-        return Err(Error::invalid(format!("invalid Count {count}: at most {MOST} devices")));
+    if count > MAX_GPU_COUNT {
+        return Err(Error::invalid(format!(
+            "invalid Count {count}: at most {MAX_GPU_COUNT} devices"
+        )));
     }
     if driver == "cdi" {
-        return match names.iter().find(|name| !cdi::is_name(name)) {
-            Some(wrong) => Err(Error::invalid(format!("invalid CDI device name {wrong:?}"))),
-            None => Ok(Request::Named(names)),
+        return match names.iter().find(|name| !cdi::is_qualified_name(name)) {
+            Some(name) => Err(Error::invalid(format!("invalid CDI device name {name:?}"))),
+            None => Ok(DeviceRequest::Named(names)),
         };
     }
-    let shown: Vec<String> =
-        capabilities.iter().map(|all| format!("[{}]", all.join(" "))).collect();
-    let refusal = format!(
+    let formatted: Vec<String> =
+        capabilities.iter().map(|set| format!("[{}]", set.join(" "))).collect();
+    let error_message = format!(
         "could not select device driver \"{driver}\" with capabilities: [{}]",
-        shown.join(" ")
+        formatted.join(" ")
     );
-    let is_gpu = |all: &Vec<String>| {
-        all.iter().any(|ability| ability == "gpu")
-            && all.iter().all(|ability| ABILITIES.contains(&ability.as_str()))
+    let is_gpu = |set: &Vec<String>| {
+        set.iter().any(|capability| capability == "gpu")
+            && set.iter().all(|capability| GPU_CAPABILITIES.contains(&capability.as_str()))
     };
     if !matches!(driver.as_str(), "" | "nvidia" | "amd") || !capabilities.iter().any(is_gpu) {
-        return Err(Error::invalid(refusal));
+        return Err(Error::invalid(error_message));
     }
     let names = match count {
         0 if !names.is_empty() => names,
@@ -59,22 +61,23 @@ pub(super) fn read(mut request: Fields) -> Result<Request> {
         ..=0 => vec!["all".to_owned()],
         count => (0..count).map(|number| number.to_string()).collect(),
     };
-    Ok(Request::Gpus(names, refusal))
+    Ok(DeviceRequest::Gpus(names, error_message))
 }
 
 /// The whole names of the devices that are asked for. Blocks on the disk.
-pub fn names(requests: Vec<Request>) -> Result<Vec<String>> {
-    let mut all = Vec::new();
+pub fn resolve_names(requests: Vec<DeviceRequest>) -> Result<Vec<String>> {
+    let mut resolved = Vec::new();
     for request in requests {
         match request {
-            Request::Named(names) => all.extend(names),
-            Request::Gpus(names, refusal) => {
-                let kind = cdi::first_known(GPUS).ok_or_else(|| Error::invalid(refusal))?;
-                all.extend(names.iter().map(|name| format!("{kind}={name}")));
+            DeviceRequest::Named(names) => resolved.extend(names),
+            DeviceRequest::Gpus(names, error_message) => {
+                let kind = cdi::first_available_kind(GPU_KINDS)
+                    .ok_or_else(|| Error::invalid(error_message))?;
+                resolved.extend(names.iter().map(|name| format!("{kind}={name}")));
             }
         }
     }
-    Ok(all)
+    Ok(resolved)
 }
 
 #[cfg(test)]
@@ -83,27 +86,30 @@ mod tests {
 
     use super::*;
 
-    fn asked(request: Value) -> Result<Request> {
-        read(Fields::parse(request.to_string().as_bytes()).unwrap())
+    fn parse_json(request: Value) -> Result<DeviceRequest> {
+        parse(Fields::parse(request.to_string().as_bytes()).unwrap())
     }
 
     #[test]
-    fn gpus_are_asked_for_by_number_by_name_or_all() {
+    fn parses_gpu_count_ids_and_all() {
         let names = |count: i32, ids: &[&str]| {
             let request = json!({"Count": count, "DeviceIDs": ids, "Capabilities": [["gpu"]]});
-            match asked(request).unwrap() {
-                Request::Gpus(names, _) => names.join(" "),
-                Request::Named(names) => panic!("{names:?}"),
+            match parse_json(request).unwrap() {
+                DeviceRequest::Gpus(names, _) => names.join(" "),
+                DeviceRequest::Named(names) => panic!("{names:?}"),
             }
         };
         assert_eq!([names(-1, &[]), names(2, &[]), names(0, &["GPU-1"])], ["all", "0 1", "GPU-1"]);
         let named = json!({"Driver": "cdi", "DeviceIDs": ["vendor.com/class=a"]});
-        assert_eq!(asked(named).unwrap(), Request::Named(vec!["vendor.com/class=a".into()]));
+        assert_eq!(
+            parse_json(named).unwrap(),
+            DeviceRequest::Named(vec!["vendor.com/class=a".into()])
+        );
     }
 
     #[test]
-    fn what_no_vendor_describes_is_refused_in_docker_s_words() {
-        for (request, said) in [
+    fn rejects_invalid_requests_with_docker_errors() {
+        for (request, expected) in [
             (
                 json!({"Count": i32::MAX, "Capabilities": [["gpu"]]}),
                 "invalid Count 2147483647: at most 1024 devices",
@@ -114,7 +120,7 @@ mod tests {
                 "could not select device driver \"x\" with capabilities: [[gpu y]]",
             ),
         ] {
-            assert_eq!(asked(request).unwrap_err().message, said);
+            assert_eq!(parse_json(request).unwrap_err().message, expected);
         }
     }
 }

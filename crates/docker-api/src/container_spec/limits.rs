@@ -5,12 +5,12 @@ use swarm_engine::{ContainerSpec, Resources, Ulimit};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub(super) fn read(host: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
-    spec.resources = resources(host, Resources::default())?;
+pub(super) fn parse(host: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
+    spec.resources = parse_resources(host, Resources::default())?;
     let ulimit = |mut limit: Fields| {
         let value = |number: Option<i64>| number.and_then(|n| u64::try_from(n).ok());
         Ok::<_, Error>(Ulimit {
-            name: limit.text("Name")?,
+            name: limit.string("Name")?,
             // Less than nothing is no limit.
             soft: value(limit.number("Soft")?).unwrap_or(u64::MAX),
             hard: value(limit.number("Hard")?).unwrap_or(u64::MAX),
@@ -19,43 +19,44 @@ pub(super) fn read(host: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
     spec.ulimits = host.objects("Ulimits")?.into_iter().map(ulimit).collect::<Result<_>>()?;
     spec.oom_score_adj = host.number("OomScoreAdj")?.filter(|score| *score != 0);
     if let Some(score) = spec.oom_score_adj.filter(|score| !(-1000..=1000).contains(score)) {
-        let text = format!("Invalid value {score}, range for oom score adj is [-1000, 1000]");
-        return Err(Error::invalid(text));
+        let message = format!("Invalid value {score}, range for oom score adj is [-1000, 1000]");
+        return Err(Error::invalid(message));
     }
     let shm_size = host.number::<i64>("ShmSize")?.unwrap_or(0);
-    let wrong = |_| Error::invalid("SHM size can not be less than 0");
-    spec.shm_size = Some(u64::try_from(shm_size).map_err(wrong)?).filter(|size| *size > 0);
+    let invalid = |_| Error::invalid("SHM size can not be less than 0");
+    spec.shm_size = Some(u64::try_from(shm_size).map_err(invalid)?).filter(|size| *size > 0);
     Ok(())
 }
 
 /// Reads the limits that are given; the others stay as `before`. Docker's 0 stands for one that is not given.
-pub fn resources(host: &mut Fields, before: Resources) -> Result<Resources> {
+pub fn parse_resources(host: &mut Fields, current: Resources) -> Result<Resources> {
     let mut number = |key: &str| Ok::<_, Error>(host.number::<i64>(key)?.filter(|n| *n != 0));
     let positive = |value: Option<i64>| value.and_then(|n| u64::try_from(n).ok());
     let swappiness = number("MemorySwappiness")?.filter(|n| *n != -1);
     if swappiness.is_some_and(|n| !(0..=100).contains(&n)) {
-        let text = "Invalid value: memory swappiness must be from 0 to 100, or -1 for the host's";
-        return Err(Error::invalid(text));
+        let message =
+            "Invalid value: memory swappiness must be from 0 to 100, or -1 for the host's";
+        return Err(Error::invalid(message));
     }
     let weight = number("BlkioWeight")?;
     if weight.is_some_and(|weight| !(10..=1000).contains(&weight)) {
         return Err(Error::invalid("Range of blkio weight is from 10 to 1000"));
     }
     let limits = Resources {
-        swappiness: positive(swappiness).or(before.swappiness),
-        nano_cpus: positive(number("NanoCpus")?).or(before.nano_cpus),
-        cpu_shares: positive(number("CpuShares")?).or(before.cpu_shares),
-        cpu_quota: number("CpuQuota")?.or(before.cpu_quota),
-        cpu_period: positive(number("CpuPeriod")?).or(before.cpu_period),
-        cpu_rt_period: positive(number("CpuRealtimePeriod")?).or(before.cpu_rt_period),
-        cpu_rt_runtime: number("CpuRealtimeRuntime")?.or(before.cpu_rt_runtime),
-        memory: positive(number("Memory")?).or(before.memory),
-        memory_reservation: positive(number("MemoryReservation")?).or(before.memory_reservation),
-        memory_swap: number("MemorySwap")?.or(before.memory_swap),
-        pids: number("PidsLimit")?.or(before.pids),
-        blkio_weight: weight.and_then(|n| u16::try_from(n).ok()).or(before.blkio_weight),
-        cpuset_cpus: text(host, "CpusetCpus")?.or(before.cpuset_cpus),
-        cpuset_mems: text(host, "CpusetMems")?.or(before.cpuset_mems),
+        swappiness: positive(swappiness).or(current.swappiness),
+        nano_cpus: positive(number("NanoCpus")?).or(current.nano_cpus),
+        cpu_shares: positive(number("CpuShares")?).or(current.cpu_shares),
+        cpu_quota: number("CpuQuota")?.or(current.cpu_quota),
+        cpu_period: positive(number("CpuPeriod")?).or(current.cpu_period),
+        cpu_rt_period: positive(number("CpuRealtimePeriod")?).or(current.cpu_rt_period),
+        cpu_rt_runtime: number("CpuRealtimeRuntime")?.or(current.cpu_rt_runtime),
+        memory: positive(number("Memory")?).or(current.memory),
+        memory_reservation: positive(number("MemoryReservation")?).or(current.memory_reservation),
+        memory_swap: number("MemorySwap")?.or(current.memory_swap),
+        pids: number("PidsLimit")?.or(current.pids),
+        blkio_weight: weight.and_then(|n| u16::try_from(n).ok()).or(current.blkio_weight),
+        cpuset_cpus: non_empty_string(host, "CpusetCpus")?.or(current.cpuset_cpus),
+        cpuset_mems: non_empty_string(host, "CpusetMems")?.or(current.cpuset_mems),
     };
     for key in [
         "BlkioDeviceReadBps",
@@ -70,20 +71,20 @@ pub fn resources(host: &mut Fields, before: Resources) -> Result<Resources> {
         "KernelMemory",
         "KernelMemoryTCP",
     ] {
-        host.refuse(key)?;
+        host.reject_if_set(key)?;
     }
-    check(&limits)?;
+    validate(&limits)?;
     Ok(limits)
 }
 
-fn text(host: &mut Fields, key: &str) -> Result<Option<String>> {
-    Ok(Some(host.text(key)?).filter(|text| !text.is_empty()))
+fn non_empty_string(host: &mut Fields, key: &str) -> Result<Option<String>> {
+    Ok(Some(host.string(key)?).filter(|text| !text.is_empty()))
 }
 
-fn check(limits: &Resources) -> Result<()> {
+fn validate(limits: &Resources) -> Result<()> {
     if limits.nano_cpus.is_some() && (limits.cpu_quota.is_some() || limits.cpu_period.is_some()) {
-        let text = "Conflicting options: Nano CPUs and CPU Period or Quota cannot both be set.";
-        return Err(Error::invalid(text));
+        let message = "Conflicting options: Nano CPUs and CPU Period or Quota cannot both be set.";
+        return Err(Error::invalid(message));
     }
     let swap = limits.memory_swap.and_then(|swap| u64::try_from(swap).ok());
     match (limits.memory, swap) {

@@ -12,40 +12,40 @@ use crate::fields::Fields;
 use crate::service_spec::mount;
 
 /// Reads everything that is mounted. Returns the containers whose volumes are to be mounted too.
-pub(super) fn read(
+pub(super) fn parse(
     body: &mut Fields,
     host: &mut Fields,
     spec: &mut ContainerSpec,
 ) -> Result<Vec<(String, bool)>> {
-    for bind in host.texts("Binds")? {
-        spec.mounts.push(bound(&bind)?);
+    for bind in host.strings("Binds")? {
+        spec.mounts.push(parse_bind(&bind)?);
     }
-    for asked in host.objects("Mounts")? {
-        spec.mounts.push(listed(asked)?);
+    for fields in host.objects("Mounts")? {
+        spec.mounts.push(parse_mount(fields)?);
     }
     for (target, options) in host.map("Tmpfs")? {
-        spec.mounts.push(Mount { target: target.into(), kind: tmpfs(&options)? });
+        spec.mounts.push(Mount { target: target.into(), kind: parse_tmpfs(&options)? });
     }
     // A body may name hundreds of thousands.
     let mut targets: BTreeSet<PathBuf> =
         spec.mounts.iter().map(|mount| mount.target.clone()).collect();
-    for (target, _) in body.named("Volumes")? {
+    for (target, _) in body.named_objects("Volumes")? {
         let target = PathBuf::from(target);
         if targets.insert(target.clone()) {
             spec.mounts.push(Mount { target, kind: volume("", false, false) });
         }
     }
-    let driver = host.text("VolumeDriver")?;
+    let driver = host.string("VolumeDriver")?;
     let is_volume = |mount: &Mount| matches!(mount.kind, MountKind::Volume { .. });
     if !matches!(driver.as_str(), "" | "local") && spec.mounts.iter().any(is_volume) {
-        let text =
+        let message =
             format!("error looking up volume plugin {driver}: plugin \"{driver}\" not found");
-        return Err(Error::invalid(text));
+        return Err(Error::invalid(message));
     }
-    if let Some(twice) = twice(&spec.mounts) {
-        return Err(Error::invalid(format!("Duplicate mount point: {}", twice.display())));
+    if let Some(target) = find_duplicate_target(&spec.mounts) {
+        return Err(Error::invalid(format!("Duplicate mount point: {}", target.display())));
     }
-    host.texts("VolumesFrom")?.iter().map(|from| volumes_from(from)).collect()
+    host.strings("VolumesFrom")?.iter().map(|from| parse_volumes_from(from)).collect()
 }
 
 /// The folders that `Binds` names and that are not there. `Mounts` must name what exists.
@@ -56,13 +56,13 @@ pub(super) fn missing_sources(host: &Fields) -> Vec<PathBuf> {
     paths.filter(|path| !path.exists()).collect()
 }
 
-fn twice(mounts: &[Mount]) -> Option<&Path> {
+fn find_duplicate_target(mounts: &[Mount]) -> Option<&Path> {
     let mut seen = BTreeSet::new();
     mounts.iter().map(|mount| mount.target.as_path()).find(|target| !seen.insert(*target))
 }
 
 /// `CONTAINER[:ro|rw]`
-fn volumes_from(text: &str) -> Result<(String, bool)> {
+fn parse_volumes_from(text: &str) -> Result<(String, bool)> {
     match text.split_once(':') {
         None => Ok((text.to_owned(), false)),
         Some((container, "ro")) => Ok((container.to_owned(), true)),
@@ -77,9 +77,9 @@ fn volume(name: &str, read_only: bool, nocopy: bool) -> MountKind {
 }
 
 /// `[SOURCE:]TARGET[:OPTIONS]`. A source with a slash at its beginning is a path, any other one a volume.
-fn bound(text: &str) -> Result<Mount> {
+fn parse_bind(text: &str) -> Result<Mount> {
     let invalid =
-        |why: &str| Error::invalid(format!("invalid volume specification: '{text}'{why}"));
+        |detail: &str| Error::invalid(format!("invalid volume specification: '{text}'{detail}"));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts[..] {
         [target] => ("", target, ""),
@@ -100,7 +100,7 @@ fn bound(text: &str) -> Result<Mount> {
             // Labels for SELinux, which these nodes do not have.
             "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "nocopy" => nocopy = true,
-            word => propagation = Some(propagation_of(word).ok_or_else(|| invalid(""))?),
+            name => propagation = Some(parse_propagation(name).ok_or_else(|| invalid(""))?),
         }
     }
     let target = PathBuf::from(target);
@@ -116,28 +116,28 @@ fn bound(text: &str) -> Result<Mount> {
     Ok(Mount { target, kind })
 }
 
-fn propagation_of(word: &str) -> Option<Propagation> {
+fn parse_propagation(name: &str) -> Option<Propagation> {
     use Propagation::{Private, Rprivate, Rshared, Rslave, Shared, Slave};
-    let all = [Private, Rprivate, Rshared, Rslave, Shared, Slave];
-    all.into_iter().find(|propagation| propagation.option() == word)
+    let modes = [Private, Rprivate, Rshared, Rslave, Shared, Slave];
+    modes.into_iter().find(|propagation| propagation.option() == name)
 }
 
-fn listed(asked: Fields) -> Result<Mount> {
-    let mount = mount::mount(asked)?;
+fn parse_mount(fields: Fields) -> Result<Mount> {
+    let mount = mount::mount(fields)?;
     if !mount.target.starts_with('/') {
-        let text = "invalid mount config: mount path must be absolute";
-        return Err(Error::invalid(text));
+        let message = "invalid mount config: mount path must be absolute";
+        return Err(Error::invalid(message));
     }
     let kind = match mount.r#type() {
         Type::Bind => {
-            let word = &mount.bind_propagation;
-            let propagation = if word.is_empty() { Some(Propagation::default()) } else { None };
+            let name = &mount.bind_propagation;
+            let propagation = if name.is_empty() { Some(Propagation::default()) } else { None };
             MountKind::Bind {
                 source: mount.source.clone().into(),
                 read_only: mount.read_only,
                 propagation: propagation
-                    .or_else(|| propagation_of(word))
-                    .ok_or_else(|| Error::invalid(format!("invalid propagation mode: {word}")))?,
+                    .or_else(|| parse_propagation(name))
+                    .ok_or_else(|| Error::invalid(format!("invalid propagation mode: {name}")))?,
                 recursive: !mount.bind_nonrecursive,
             }
         }
@@ -158,17 +158,17 @@ fn listed(asked: Fields) -> Result<Mount> {
 }
 
 /// Options as mount(8) has them.
-fn tmpfs(text: &str) -> Result<MountKind> {
+fn parse_tmpfs(text: &str) -> Result<MountKind> {
     let (mut size, mut mode, mut options) = (None, None, Vec::new());
     for option in text.split(',').filter(|option| !option.is_empty()) {
-        let wrong = || Error::invalid(format!("invalid tmpfs option \"{option}\""));
+        let invalid = || Error::invalid(format!("invalid tmpfs option \"{option}\""));
         match option.split_once('=') {
             Some(("size", value)) => {
-                let bytes = swarm_api::size::parse_ram(value).map_err(|_| wrong())?;
-                size = Some(u64::try_from(bytes).map_err(|_| wrong())?);
+                let bytes = swarm_api::size::parse_ram(value).map_err(|_| invalid())?;
+                size = Some(u64::try_from(bytes).map_err(|_| invalid())?);
             }
             Some(("mode", value)) => {
-                mode = Some(u32::from_str_radix(value, 8).map_err(|_| wrong())?);
+                mode = Some(u32::from_str_radix(value, 8).map_err(|_| invalid())?);
             }
             // What all such mounts have.
             None if ["rw", "noexec", "nosuid", "nodev"].contains(&option) => {}

@@ -3,30 +3,30 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use swarm_containers::settings::{Endpoint, NetworkMode, PortRange, Protocol, Settings};
 use swarm_engine::ContainerSpec;
+use swarm_standalone::host_config::{Endpoint, NetworkMode, PortRange, Protocol, Settings};
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 /// Names for the network of containers that ask for none.
-const DEFAULT: &[&str] = &["", "default", "bridge"];
+const DEFAULT_MODES: &[&str] = &["", "default", "bridge"];
 
 /// Returns the networks that the container is to be in, by name or id.
-pub(super) fn read(
+pub(super) fn parse(
     body: &mut Fields,
     host: &mut Fields,
     spec: &mut ContainerSpec,
     settings: &mut Settings,
 ) -> Result<Vec<(String, Endpoint)>> {
-    let mode = host.text("NetworkMode")?;
+    let mode = host.string("NetworkMode")?;
     settings.network = match mode.as_str() {
         "host" => NetworkMode::Host,
         "none" => NetworkMode::None,
         _ if body.flag("NetworkDisabled")? => NetworkMode::None,
         mode => match mode.strip_prefix("container:") {
             Some(other) => NetworkMode::Container(other.to_owned()),
-            None => NetworkMode::Own,
+            None => NetworkMode::Private,
         },
     };
     if settings.network == NetworkMode::Host && spec.hostname.is_none() {
@@ -35,117 +35,119 @@ pub(super) fn read(
             .ok()
             .map(|name| name.trim_end().to_owned());
     }
-    ports(body, host, settings)?;
-    settings.dns.nameservers = host.texts("Dns")?;
-    settings.dns.search = host.texts("DnsSearch")?;
-    settings.dns.options = host.texts("DnsOptions")?;
-    for line in host.texts("ExtraHosts")? {
-        let wrong = || Error::invalid(format!("bad format for add-host: \"{line}\""));
-        let (name, address) = line.split_once([':', '=']).ok_or_else(wrong)?;
+    parse_ports(body, host, settings)?;
+    settings.dns.nameservers = host.strings("Dns")?;
+    settings.dns.search = host.strings("DnsSearch")?;
+    settings.dns.options = host.strings("DnsOptions")?;
+    for line in host.strings("ExtraHosts")? {
+        let invalid = || Error::invalid(format!("bad format for add-host: \"{line}\""));
+        let (name, address) = line.split_once([':', '=']).ok_or_else(invalid)?;
         settings.hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
     }
-    settings.links = links(host.texts("Links")?);
-    let mut asked = Vec::new();
-    for (name, configs) in body.object("NetworkingConfig")?.named("EndpointsConfig")? {
-        asked.push((name, endpoint(configs.into_iter().next().unwrap_or_default())?));
+    settings.links = parse_links(host.strings("Links")?);
+    let mut endpoints = Vec::new();
+    for (name, configs) in body.object("NetworkingConfig")?.named_objects("EndpointsConfig")? {
+        endpoints.push((name, parse_endpoint(configs.into_iter().next().unwrap_or_default())?));
     }
-    if settings.network != NetworkMode::Own {
+    if settings.network != NetworkMode::Private {
         return Ok(Vec::new());
     }
-    let is_default = DEFAULT.contains(&mode.as_str());
-    let first = if is_default { swarm_containers::network::BRIDGE.to_owned() } else { mode };
+    let is_default = DEFAULT_MODES.contains(&mode.as_str());
+    let first = if is_default { swarm_standalone::network::BRIDGE.to_owned() } else { mode };
     let is_first = |(name, _): &(String, Endpoint)| {
-        *name == first || (is_default && DEFAULT.contains(&name.as_str()))
+        *name == first || (is_default && DEFAULT_MODES.contains(&name.as_str()))
     };
-    match asked.iter().position(is_first) {
-        Some(at) => {
-            let found = asked.remove(at);
-            asked.insert(0, (first, found.1));
+    match endpoints.iter().position(is_first) {
+        Some(index) => {
+            let entry = endpoints.remove(index);
+            endpoints.insert(0, (first, entry.1));
         }
         // Older clients name the network twice, or only here.
-        None if is_default && !asked.is_empty() => {}
-        None => asked.insert(0, (first, Endpoint::default())),
+        None if is_default && !endpoints.is_empty() => {}
+        None => endpoints.insert(0, (first, Endpoint::default())),
     }
     // Clients have this one in `Config` too.
-    if let (Some(mac), Some((_, first))) = (mac(&body.text("MacAddress")?)?, asked.first_mut()) {
+    if let (Some(mac), Some((_, first))) =
+        (parse_mac(&body.string("MacAddress")?)?, endpoints.first_mut())
+    {
         first.mac = first.mac.or(Some(mac));
     }
-    Ok(asked)
+    Ok(endpoints)
 }
 
 /// A hardware address that a link may have.
-fn mac(text: &str) -> Result<Option<[u8; 6]>> {
+fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     if text.is_empty() {
         return Ok(None);
     }
     let digits = text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok());
     let bytes = digits.collect::<Option<Vec<u8>>>().and_then(|bytes| bytes.try_into().ok());
-    let is_of_one = |mac: &[u8; 6]| mac[0] & 1 == 0;
-    let wrong = || Error::invalid(format!("invalid MAC address: {text}"));
-    bytes.filter(is_of_one).map(Some).ok_or_else(wrong)
+    let is_unicast = |mac: &[u8; 6]| mac[0] & 1 == 0;
+    let invalid = || Error::invalid(format!("invalid MAC address: {text}"));
+    bytes.filter(is_unicast).map(Some).ok_or_else(invalid)
 }
 
 /// `NAME[:ALIAS]`
-fn links(texts: Vec<String>) -> Vec<(String, String)> {
+fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
     let link = |text: String| match text.split_once(':') {
         Some((name, alias)) => (name.to_owned(), alias.to_owned()),
         None => (text.clone(), text),
     };
-    texts.into_iter().map(link).collect()
+    specs.into_iter().map(link).collect()
 }
 
 /// An `EndpointConfig`
-pub fn endpoint(mut config: Fields) -> Result<Endpoint> {
+pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     let mut ipam = config.object("IPAMConfig")?;
-    config.refuse("GwPriority")?;
+    config.reject_if_set("GwPriority")?;
     let options = config.map("DriverOpts")?;
     // Others are notes of whoever sets them.
     if let Some(key) = options.keys().find(|key| key.starts_with("com.docker.network.")) {
-        return Err(Error::not_built(&format!("endpoint option {key}")));
+        return Err(Error::unsupported(&format!("endpoint option {key}")));
     }
-    let link_local = ipam.texts("LinkLocalIPs")?;
+    let link_local = ipam.strings("LinkLocalIPs")?;
     Ok(Endpoint {
-        aliases: config.texts("Aliases")?,
-        links: links(config.texts("Links")?),
-        fixed: address(&ipam.text("IPv4Address")?, "IPv4")?,
-        fixed6: address(&ipam.text("IPv6Address")?, "IPv6")?,
+        aliases: config.strings("Aliases")?,
+        links: parse_links(config.strings("Links")?),
+        static_ipv4: parse_address(&ipam.string("IPv4Address")?, "IPv4")?,
+        static_ipv6: parse_address(&ipam.string("IPv6Address")?, "IPv6")?,
         link_local: link_local
             .iter()
-            .filter_map(|text| address(text, "link-local IP").transpose())
+            .filter_map(|text| parse_address(text, "link-local IP").transpose())
             .collect::<Result<_>>()?,
-        mac: mac(&config.text("MacAddress")?)?,
+        mac: parse_mac(&config.string("MacAddress")?)?,
         options,
         ..Endpoint::default()
     })
 }
 
 /// An address of this kind, if one is given.
-fn address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
+fn parse_address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
     if text.is_empty() {
         return Ok(None);
     }
-    let wrong = format!("invalid endpoint settings: invalid {kind} address: {text}");
-    text.parse().map(Some).map_err(|_| Error::invalid(wrong))
+    let message = format!("invalid endpoint settings: invalid {kind} address: {text}");
+    text.parse().map(Some).map_err(|_| Error::invalid(message))
 }
 
-fn ports(body: &mut Fields, host: &mut Fields, settings: &mut Settings) -> Result<()> {
+fn parse_ports(body: &mut Fields, host: &mut Fields, settings: &mut Settings) -> Result<()> {
     settings.publish_all = host.flag("PublishAllPorts")?;
-    for (name, _) in body.named("ExposedPorts")? {
-        settings.exposed.push(port(&name)?);
+    for (name, _) in body.named_objects("ExposedPorts")? {
+        settings.exposed.push(parse_port(&name)?);
     }
-    for (name, bindings) in host.named("PortBindings")? {
-        let (target, protocol) = port(&name)?;
+    for (name, bindings) in host.named_objects("PortBindings")? {
+        let (target, protocol) = parse_port(&name)?;
         // One without a port of the host gets any.
-        let any = bindings.is_empty().then(Fields::default);
-        for mut binding in bindings.into_iter().chain(any) {
-            let (ip, range) = (binding.text("HostIp")?, binding.text("HostPort")?);
+        let default_binding = bindings.is_empty().then(Fields::default);
+        for mut binding in bindings.into_iter().chain(default_binding) {
+            let (ip, range) = (binding.string("HostIp")?, binding.string("HostPort")?);
             let host_ip = match ip.as_str() {
                 "" | "0.0.0.0" | "::" => None,
                 ip => Some(ip.parse::<IpAddr>().map_err(|_| {
                     Error::invalid(format!("invalid port specification: invalid IP {ip}"))
                 })?),
             };
-            let published = published(&range)?;
+            let published = parse_host_ports(&range)?;
             settings.ports.push(PortRange { host_ip, published, target, protocol });
         }
     }
@@ -153,17 +155,17 @@ fn ports(body: &mut Fields, host: &mut Fields, settings: &mut Settings) -> Resul
 }
 
 /// `8080`, `8080-8090` or nothing for any.
-fn published(text: &str) -> Result<(u16, u16)> {
-    let wrong = || Error::invalid(format!("invalid port specification: \"{text}\""));
+fn parse_host_ports(text: &str) -> Result<(u16, u16)> {
+    let invalid = || Error::invalid(format!("invalid port specification: \"{text}\""));
     if text.is_empty() {
         return Ok((0, 0));
     }
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let range = (first.parse().map_err(|_| wrong())?, last.parse().map_err(|_| wrong())?);
-    if range.0 <= range.1 { Ok(range) } else { Err(wrong()) }
+    let range = (first.parse().map_err(|_| invalid())?, last.parse().map_err(|_| invalid())?);
+    if range.0 <= range.1 { Ok(range) } else { Err(invalid()) }
 }
 
-fn port(name: &str) -> Result<(u16, Protocol)> {
-    let port = swarm_containers::settings::port(name).filter(|(number, _)| *number > 0);
+fn parse_port(name: &str) -> Result<(u16, Protocol)> {
+    let port = swarm_standalone::host_config::parse_port(name).filter(|(number, _)| *number > 0);
     port.ok_or_else(|| Error::invalid(format!("invalid port specification: \"{name}\"")))
 }

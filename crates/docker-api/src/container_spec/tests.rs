@@ -1,21 +1,21 @@
 use std::path::Path;
 
-use swarm_containers::settings::NetworkMode;
 use swarm_engine::{MountKind, Seccomp};
+use swarm_standalone::host_config::NetworkMode;
 
 use super::*;
 
-fn read(json: Value) -> Result<Wanted> {
-    super::read("", Fields::parse(json.to_string().as_bytes()).unwrap())
+fn parse(json: Value) -> Result<ContainerCreate> {
+    super::parse("", Fields::parse(json.to_string().as_bytes()).unwrap())
 }
 
-fn host(json: Value) -> Result<Wanted> {
-    read(json!({ "Image": "busybox", "HostConfig": json }))
+fn parse_host_config(json: Value) -> Result<ContainerCreate> {
+    parse(json!({ "Image": "busybox", "HostConfig": json }))
 }
 
 #[test]
-fn what_the_command_line_sends_for_a_plain_run_is_taken() {
-    let wanted = read(json!({
+fn accepts_default_docker_run_request() {
+    let request = parse(json!({
         "Hostname": "", "AttachStdin": false, "AttachStdout": true, "Tty": false, "Env": null,
         "Cmd": ["true"], "Image": "alpine", "Volumes": {}, "Entrypoint": null, "Labels": {},
         "HostConfig": {
@@ -26,33 +26,36 @@ fn what_the_command_line_sends_for_a_plain_run_is_taken() {
         },
         "NetworkingConfig": {"EndpointsConfig": {"default": {"IPAMConfig": null}}},
     }));
-    let wanted = wanted.unwrap();
-    assert_eq!(wanted.endpoints, [("bridge".to_owned(), Endpoint::default())]);
-    assert_eq!((&wanted.spec.cmd[..], &wanted.spec.entrypoint), (&["true".to_owned()][..], &None));
-    assert_eq!(wanted.settings.asked["Config"]["AttachStdout"], true);
+    let request = request.unwrap();
+    assert_eq!(request.endpoints, [("bridge".to_owned(), Endpoint::default())]);
+    assert_eq!(
+        (&request.spec.cmd[..], &request.spec.entrypoint),
+        (&["true".to_owned()][..], &None)
+    );
+    assert_eq!(request.settings.request["Config"]["AttachStdout"], true);
 }
 
 #[test]
-fn ports_and_networks_are_read_as_docker_writes_them() {
-    let wanted = host(json!({
+fn parses_ports_and_networks() {
+    let request = parse_host_config(json!({
         "NetworkMode": "app",
         "PortBindings": {"80/tcp": [{"HostPort": "8080"}, {"HostIp": "127.0.0.1"}],
                          "53/udp": [{"HostPort": "5000-5010"}]},
         "Links": ["db:store"],
     }));
-    let wanted = wanted.unwrap();
-    assert_eq!(wanted.endpoints[0].0, "app");
-    let ranges: Vec<_> = wanted.settings.ports.iter().map(|p| (p.target, p.published)).collect();
+    let request = request.unwrap();
+    assert_eq!(request.endpoints[0].0, "app");
+    let ranges: Vec<_> = request.settings.ports.iter().map(|p| (p.target, p.published)).collect();
     assert_eq!(ranges, [(53, (5000, 5010)), (80, (8080, 8080)), (80, (0, 0))]);
-    assert_eq!(wanted.settings.links, [("db".to_owned(), "store".to_owned())]);
-    let shares = host(json!({"NetworkMode": "container:db"})).unwrap();
-    assert_eq!(shares.settings.network, NetworkMode::Container("db".to_owned()));
-    assert!(shares.endpoints.is_empty());
+    assert_eq!(request.settings.links, [("db".to_owned(), "store".to_owned())]);
+    let shared = parse_host_config(json!({"NetworkMode": "container:db"})).unwrap();
+    assert_eq!(shared.settings.network, NetworkMode::Container("db".to_owned()));
+    assert!(shared.endpoints.is_empty());
 }
 
 #[test]
-fn mounts_are_read_in_all_their_forms() {
-    let wanted = read(json!({
+fn parses_all_mount_forms() {
+    let request = parse(json!({
         "Image": "busybox",
         "Volumes": {"/anonymous": {}, "/data": {}},
         "HostConfig": {
@@ -62,32 +65,35 @@ fn mounts_are_read_in_all_their_forms() {
             "VolumesFrom": ["other:ro"],
         },
     }));
-    let wanted = wanted.unwrap();
-    let at = |path: &str| {
-        let found = wanted.spec.mounts.iter().find(|mount| mount.target == Path::new(path));
-        &found.unwrap().kind
+    let request = request.unwrap();
+    let kind_at = |path: &str| {
+        let mount = request.spec.mounts.iter().find(|mount| mount.target == Path::new(path));
+        &mount.unwrap().kind
     };
-    assert!(matches!(at("/host"), MountKind::Bind { read_only: true, .. }));
-    assert!(matches!(at("/data"), MountKind::Volume { name, .. } if name == "named"));
-    assert!(matches!(at("/only"), MountKind::Volume { name, .. } if name.is_empty()));
-    assert!(matches!(at("/anonymous"), MountKind::Volume { .. }));
-    assert!(matches!(at("/v"), MountKind::Volume { read_only: true, .. }));
-    assert!(matches!(at("/run"), MountKind::Tmpfs { size: Some(67_108_864), mode: Some(448), .. }));
-    assert_eq!(wanted.volumes_from, [("other".to_owned(), true)]);
-    assert!(host(json!({"Binds": ["a:/x", "b:/x"]})).is_err());
+    assert!(matches!(kind_at("/host"), MountKind::Bind { read_only: true, .. }));
+    assert!(matches!(kind_at("/data"), MountKind::Volume { name, .. } if name == "named"));
+    assert!(matches!(kind_at("/only"), MountKind::Volume { name, .. } if name.is_empty()));
+    assert!(matches!(kind_at("/anonymous"), MountKind::Volume { .. }));
+    assert!(matches!(kind_at("/v"), MountKind::Volume { read_only: true, .. }));
+    assert!(matches!(
+        kind_at("/run"),
+        MountKind::Tmpfs { size: Some(67_108_864), mode: Some(448), .. }
+    ));
+    assert_eq!(request.volumes_from, [("other".to_owned(), true)]);
+    assert!(parse_host_config(json!({"Binds": ["a:/x", "b:/x"]})).is_err());
 }
 
 #[test]
-fn a_hundred_thousand_volumes_are_not_compared_with_each_other() {
+fn handles_100k_volumes_efficiently() {
     let volumes: BTreeMap<String, Value> =
         (0..100_000).map(|number| (format!("/{number}"), json!({}))).collect();
-    let wanted = read(json!({ "Image": "busybox", "Volumes": volumes })).unwrap();
-    assert_eq!(wanted.spec.mounts.len(), 100_000);
+    let request = parse(json!({ "Image": "busybox", "Volumes": volumes })).unwrap();
+    assert_eq!(request.spec.mounts.len(), 100_000);
 }
 
 #[test]
-fn what_is_not_built_or_makes_no_sense_is_refused_by_name() {
-    for (asked, said) in [
+fn rejects_unsupported_and_invalid_options() {
+    for (host_config, expected) in [
         (json!({"DeviceRequests": [{"Driver": "nvidia"}]}), "select device driver \"nvidia\""),
         (json!({"IpcMode": "container:x"}), "IpcMode container:x"),
         (json!({"RestartPolicy": {"Name": "sometimes"}}), "unknown policy 'sometimes'"),
@@ -102,18 +108,22 @@ fn what_is_not_built_or_makes_no_sense_is_refused_by_name() {
         (json!({"DeviceCgroupRules": ["x 1:2 r"]}), "x 1:2 r"),
         (json!({"SecurityOpt": ["what=ever"]}), "what=ever"),
     ] {
-        let error = host(asked).unwrap_err();
-        assert!(error.message.contains(said), "{}", error.message);
+        let error = parse_host_config(host_config).unwrap_err();
+        assert!(error.message.contains(expected), "{}", error.message);
     }
     let env = json!({ "Image": "busybox", "Env": ["A=1", "=x"] });
-    assert_eq!(read(env).unwrap_err().message, "invalid environment variable: =x");
-    assert!(checked("-x").is_err() && checked("a b").is_err() && checked("a").is_err());
-    assert_eq!(checked("web.1_x-2").unwrap(), "web.1_x-2");
+    assert_eq!(parse(env).unwrap_err().message, "invalid environment variable: =x");
+    assert!(
+        validate_name("-x").is_err()
+            && validate_name("a b").is_err()
+            && validate_name("a").is_err()
+    );
+    assert_eq!(validate_name("web.1_x-2").unwrap(), "web.1_x-2");
 }
 
 #[test]
-fn security_options_have_docker_s_forms() {
+fn parses_security_options() {
     let options = json!({"SecurityOpt": ["no-new-privileges", "seccomp:unconfined"]});
-    let spec = host(options).unwrap().spec;
+    let spec = parse_host_config(options).unwrap().spec;
     assert!(spec.no_new_privileges && spec.seccomp == Seccomp::Unconfined);
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
-use swarm_api::time::nanos_of;
-use swarm_docker_json::Doc;
+use swarm_api::time::unix_nanos;
+use swarm_docker_types::ObjectBuilder;
 use swarm_engine::ContainerState;
 
 /// Where something happened.
@@ -19,7 +19,7 @@ pub enum Scope {
 
 impl Scope {
     /// In Docker's words.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
             Self::Swarm => "swarm",
@@ -40,26 +40,26 @@ pub struct Event {
     pub attributes: BTreeMap<String, String>,
     pub scope: Scope,
     /// Nanoseconds since 1970.
-    pub at: i64,
+    pub time_nano: i64,
     /// Whether it concerns a build container.
     pub is_build: bool,
 }
 
 impl Event {
     /// Without attributes.
-    pub fn new(kind: &'static str, action: &str, id: &str, scope: Scope, at: i64) -> Self {
+    pub fn new(kind: &'static str, action: &str, id: &str, scope: Scope, time_nano: i64) -> Self {
         let (action, id) = (action.to_owned(), id.to_owned());
-        Self { kind, action, id, attributes: BTreeMap::new(), scope, at, is_build: false }
+        Self { kind, action, id, attributes: BTreeMap::new(), scope, time_nano, is_build: false }
     }
 
     /// On this node, just now, without attributes.
-    pub fn here(kind: &'static str, action: &str, id: &str) -> Self {
-        Self::new(kind, action, id, Scope::Local, nanos_of(SystemTime::now()))
+    pub fn local(kind: &'static str, action: &str, id: &str) -> Self {
+        Self::new(kind, action, id, Scope::Local, unix_nanos(SystemTime::now()))
     }
 
     /// That a client has done something with a container. It has all labels of it: clients filter by them.
-    pub fn of_container(container: &ContainerState, action: &str) -> Self {
-        let mut event = Self::here("container", action, &container.id);
+    pub fn for_container(container: &ContainerState, action: &str) -> Self {
+        let mut event = Self::local("container", action, &container.id);
         event.attributes.clone_from(container.labels());
         event.is_build = container.is_build();
         event.with("image", &container.spec().image).with("name", &container.name)
@@ -72,7 +72,7 @@ impl Event {
     }
 
     /// With `KEY.old` and `KEY.new` if the two differ.
-    pub fn changed<T: PartialEq + ToString>(self, key: &str, old: T, new: T) -> Self {
+    pub fn with_change<T: PartialEq + ToString>(self, key: &str, old: T, new: T) -> Self {
         if old == new {
             return self;
         }
@@ -80,18 +80,19 @@ impl Event {
     }
 
     /// Containers and images have their id and action twice, as clients of long ago read them.
-    pub fn json(&self) -> Value {
-        let mut all = Doc::default();
+    pub fn to_json(&self) -> Value {
+        let mut object = ObjectBuilder::default();
         if matches!(self.kind, "container" | "image") {
-            all = all.set("status", self.action.as_str()).set("id", self.id.as_str());
-            all = all.opt("from", self.attributes.get("image").map_or("", String::as_str));
+            object = object.set("status", self.action.as_str()).set("id", self.id.as_str());
+            object = object.opt("from", self.attributes.get("image").map_or("", String::as_str));
         }
-        all.set("Type", self.kind)
+        object
+            .set("Type", self.kind)
             .set("Action", self.action.as_str())
             .set("Actor", json!({ "ID": self.id, "Attributes": self.attributes }))
-            .set("scope", self.scope.word())
-            .set("time", self.at.div_euclid(1_000_000_000))
-            .set("timeNano", self.at)
+            .set("scope", self.scope.as_str())
+            .set("time", self.time_nano.div_euclid(1_000_000_000))
+            .set("timeNano", self.time_nano)
             .build()
     }
 }
@@ -101,20 +102,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_has_docker_s_keys() {
+    fn serializes_to_docker_format() {
         let event = Event::new("container", "die", "c1", Scope::Local, 1_500_000_000)
             .with("image", "busybox")
-            .changed("replicas", 1, 2)
-            .changed("state", "ready", "ready");
-        let wanted = json!({
+            .with_change("replicas", 1, 2)
+            .with_change("state", "ready", "ready");
+        let expected = json!({
             "status": "die", "id": "c1", "from": "busybox", "Type": "container", "Action": "die",
             "Actor": { "ID": "c1", "Attributes": {
                 "image": "busybox", "replicas.old": "1", "replicas.new": "2",
             }},
             "scope": "local", "time": 1, "timeNano": 1_500_000_000,
         });
-        assert_eq!(event.json(), wanted);
-        let service = Event::new("service", "create", "s1", Scope::Swarm, 0).json();
+        assert_eq!(event.to_json(), expected);
+        let service = Event::new("service", "create", "s1", Scope::Swarm, 0).to_json();
         assert!(service.get("status").is_none() && service["scope"] == "swarm");
     }
 }

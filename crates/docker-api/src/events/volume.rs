@@ -8,20 +8,20 @@ use super::{Event, Events};
 
 /// Passes on what happens to volumes for as long as there is an engine.
 pub async fn follow(engine: &Engine, events: &Events) {
-    let mut news = engine.volumes().events();
+    let mut receiver = engine.volumes().events();
     loop {
-        let (action, name) = match news.recv().await {
+        let (action, name) = match receiver.recv().await {
             Ok(event) => event,
-            Err(RecvError::Lagged(lost)) => {
-                tracing::warn!(lost, "events of volumes were lost");
+            Err(RecvError::Lagged(dropped)) => {
+                tracing::warn!(dropped, "events of volumes were lost");
                 continue;
             }
             Err(RecvError::Closed) => return,
         };
-        let word = match action {
+        let action_name = match action {
             VolumeAction::Create => "create",
             VolumeAction::Destroy => "destroy",
         };
-        events.tell(Event::here("volume", word, &name).with("driver", "local"));
+        events.emit(Event::local("volume", action_name, &name).with("driver", "local"));
     }
 }

@@ -33,17 +33,17 @@ mod tests {
     use crate::fields::Fields;
 
     async fn status_for_operator(json: String) -> Option<StatusCode> {
-        let budgets = Budgets::on(tokio::runtime::Handle::current());
+        let budgets = Budgets::with_runtime(tokio::runtime::Handle::current());
         let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
-        let read = account.run(async move {
+        let task = account.run(async move {
             let fields = Fields::from_request(Request::new(Body::from(json)), &()).await;
             fields.err().map(|error| error.status)
         });
-        read.await.unwrap()
+        task.await.unwrap()
     }
 
     #[tokio::test]
-    async fn a_body_is_charged_for_its_parsed_size() {
+    async fn charges_budget_for_parsed_size() {
         let objects = r#"{"":0},"#.repeat(100_000);
         let nested = format!(r#"{{"a":"\"","b":[{objects}0]}}"#);
         assert_eq!(status_for_operator(nested).await, Some(StatusCode::TOO_MANY_REQUESTS));

@@ -12,13 +12,13 @@ use crate::error::{Error, Result};
 impl Fields {
     /// Name and labels.
     pub fn annotations(&mut self) -> Result<Annotations> {
-        Ok(Annotations { name: self.text("Name")?, labels: self.map("Labels")? })
+        Ok(Annotations { name: self.string("Name")?, labels: self.map("Labels")? })
     }
 
     /// Bytes, which JSON has in base 64.
     pub fn bytes(&mut self, key: &str) -> Result<Vec<u8>> {
-        let name = self.name(key);
-        let text = self.text(key)?;
+        let name = self.field_path(key);
+        let text = self.string(key)?;
         STANDARD.decode(text).map_err(|error| {
             Error::invalid(format!("invalid JSON: {name} must be in base 64: {error}"))
         })
@@ -27,12 +27,12 @@ impl Fields {
     /// What fills a secret or config in for each task; empty if nothing does.
     pub fn templating(&mut self) -> Result<String> {
         let mut driver = self.object("Templating")?;
-        driver.refuse("Options")?;
-        driver.text("Name")
+        driver.reject_if_set("Options")?;
+        driver.string("Name")
     }
 
     /// Texts by name, if the client sent any: then they take the place of those that there are.
-    pub fn given_map(&mut self, key: &str) -> Result<Option<BTreeMap<String, String>>> {
+    pub fn optional_map(&mut self, key: &str) -> Result<Option<BTreeMap<String, String>>> {
         if self.has(key) { self.map(key).map(Some) } else { Ok(None) }
     }
 }
@@ -42,18 +42,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_is_in_base_64() {
+    fn decodes_base64_data() {
         let read = |json: &str| Fields::parse(json.as_bytes()).unwrap().bytes("Data");
         assert_eq!(read(r#"{"data":"aGk="}"#).unwrap(), b"hi");
         assert_eq!(read("{}").unwrap(), b"");
-        let said = read(r#"{"Data":"hi!"}"#).unwrap_err().message;
-        assert!(said.starts_with("invalid JSON: Data must be in base 64"), "{said}");
+        let message = read(r#"{"Data":"hi!"}"#).unwrap_err().message;
+        assert!(message.starts_with("invalid JSON: Data must be in base 64"), "{message}");
     }
 
     #[test]
-    fn options_of_templates_are_refused_by_name() {
+    fn rejects_templating_options() {
         let mut body = Fields::parse(br#"{"Templating":{"Name":"golang","Options":{"a":"b"}}}"#);
-        let said = body.as_mut().unwrap().templating().unwrap_err().message;
-        assert!(said.starts_with("Templating.Options is not"), "{said}");
+        let message = body.as_mut().unwrap().templating().unwrap_err().message;
+        assert!(message.starts_with("Templating.Options is not"), "{message}");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use swarm_api::time::nanos_of;
+use swarm_api::time::unix_nanos;
 
 use super::Filters;
 use crate::error::{Error, Result};
@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 type Labels = BTreeMap<String, String>;
 
 /// Docker's words for yes and no.
-pub const TRUTH: &[&str] = &["true", "false", "1", "0"];
+pub const BOOL_VALUES: &[&str] = &["true", "false", "1", "0"];
 
 /// Whether a filter's value is one of the words for yes.
 pub fn is_true(value: &str) -> bool {
@@ -20,47 +20,48 @@ pub fn is_true(value: &str) -> bool {
 
 impl Filters {
     /// Refuses values that nothing could pass: `known` has those that there are, by key.
-    pub fn check(&self, known: &[(&str, &[&str])]) -> Result<()> {
-        for (key, known) in known {
-            if let Some(wrong) = self.of(key).iter().find(|value| !known.contains(&value.as_str()))
+    pub fn validate(&self, allowed: &[(&str, &[&str])]) -> Result<()> {
+        for (key, allowed) in allowed {
+            if let Some(invalid) =
+                self.values(key).iter().find(|value| !allowed.contains(&value.as_str()))
             {
-                let known = known.join(", ");
-                let text = format!("invalid filter '{key}={wrong}': allowed are {known}");
-                return Err(Error::invalid(text));
+                let allowed = allowed.join(", ");
+                let message = format!("invalid filter '{key}={invalid}': allowed are {allowed}");
+                return Err(Error::invalid(message));
             }
         }
         Ok(())
     }
 
     /// Whether `key` is not filtered by, or one of its values passes.
-    pub fn allow(&self, key: &str, passes: impl Fn(&str) -> bool) -> bool {
-        let values = self.of(key);
-        values.is_empty() || values.iter().any(|value| passes(value))
+    pub fn match_any(&self, key: &str, predicate: impl Fn(&str) -> bool) -> bool {
+        let values = self.values(key);
+        values.is_empty() || values.iter().any(|value| predicate(value))
     }
 
     /// Whether all labels that `key` asks for are there, as `NAME` or `NAME=VALUE`.
-    pub fn have_labels(&self, key: &str, labels: Option<&Labels>) -> bool {
-        self.of(key).iter().all(|wanted| {
-            let (name, value) = wanted.split_once('=').unzip();
-            let found = labels.and_then(|labels| labels.get(name.unwrap_or(wanted)));
-            found.is_some_and(|found| value.is_none_or(|value| value == found))
+    pub fn match_labels(&self, key: &str, labels: Option<&Labels>) -> bool {
+        self.values(key).iter().all(|filter| {
+            let (name, value) = filter.split_once('=').unzip();
+            let actual = labels.and_then(|labels| labels.get(name.unwrap_or(filter)));
+            actual.is_some_and(|actual| value.is_none_or(|value| value == actual))
         })
     }
 
     /// Whether something with these labels may be pruned: it has all of `label`, and not all of `label!`.
-    pub fn prune_labels(&self, labels: Option<&Labels>) -> bool {
-        let is_kept = !self.of("label!").is_empty() && self.have_labels("label!", labels);
-        !is_kept && self.have_labels("label", labels)
+    pub fn match_prune_labels(&self, labels: Option<&Labels>) -> bool {
+        let is_excluded = !self.values("label!").is_empty() && self.match_labels("label!", labels);
+        !is_excluded && self.match_labels("label", labels)
     }
 
     /// Before which time something must have been made, in nanoseconds since 1970: given as RFC 3339, as seconds since 1970 or as
     /// an age.
     pub fn until(&self) -> Result<Option<i64>> {
-        let Some(text) = self.of("until").first() else { return Ok(None) };
+        let Some(text) = self.values("until").first() else { return Ok(None) };
         let seconds = text.parse::<i64>().ok().and_then(|s| s.checked_mul(1_000_000_000));
         let age = || {
             let age = swarm_api::duration::parse(text).ok()?;
-            Some(nanos_of(SystemTime::now().checked_sub(age)?))
+            Some(unix_nanos(SystemTime::now().checked_sub(age)?))
         };
         let time = || i64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok();
         let until = seconds.or_else(age).or_else(time).ok_or_else(|| {
@@ -79,30 +80,32 @@ mod tests {
     use super::*;
 
     fn filters(json: &str) -> Filters {
-        Query::of(&[("filters", json)]).filters(&["label", "label!", "name", "until"]).unwrap()
+        Query::from_pairs(&[("filters", json)])
+            .filters(&["label", "label!", "name", "until"])
+            .unwrap()
     }
 
     #[test]
-    fn a_value_that_nothing_could_pass_is_refused_with_those_that_there_are() {
-        let known: &[(&str, &[&str])] = &[("name", TRUTH), ("label", &[])];
-        assert!(filters(r#"{"name":["true","0"]}"#).check(known).is_ok());
-        let said = filters(r#"{"name":["maybe"]}"#).check(known).unwrap_err().message;
-        assert_eq!(said, "invalid filter 'name=maybe': allowed are true, false, 1, 0");
+    fn invalid_filter_value_error_lists_allowed_values() {
+        let allowed: &[(&str, &[&str])] = &[("name", BOOL_VALUES), ("label", &[])];
+        assert!(filters(r#"{"name":["true","0"]}"#).validate(allowed).is_ok());
+        let message = filters(r#"{"name":["maybe"]}"#).validate(allowed).unwrap_err().message;
+        assert_eq!(message, "invalid filter 'name=maybe': allowed are true, false, 1, 0");
     }
 
     #[test]
-    fn all_labels_must_be_there() {
+    fn all_label_filters_must_match() {
         let labels: Labels = [("a", "1"), ("b", "2")].map(|(k, v)| (k.into(), v.into())).into();
-        let have = |json: &str| filters(json).have_labels("label", Some(&labels));
-        assert!(have(r#"{"label":["a=1","b"]}"#));
-        assert!(!have(r#"{"label":["a=2"]}"#) && !have(r#"{"label":["a","c"]}"#));
-        let pruned = |json: &str| filters(json).prune_labels(Some(&labels));
-        assert!(pruned("") && pruned(r#"{"label!":["c"]}"#));
-        assert!(!pruned(r#"{"label!":["a"]}"#) && !pruned(r#"{"label":["c"]}"#));
+        let matches = |json: &str| filters(json).match_labels("label", Some(&labels));
+        assert!(matches(r#"{"label":["a=1","b"]}"#));
+        assert!(!matches(r#"{"label":["a=2"]}"#) && !matches(r#"{"label":["a","c"]}"#));
+        let is_pruned = |json: &str| filters(json).match_prune_labels(Some(&labels));
+        assert!(is_pruned("") && is_pruned(r#"{"label!":["c"]}"#));
+        assert!(!is_pruned(r#"{"label!":["a"]}"#) && !is_pruned(r#"{"label":["c"]}"#));
     }
 
     #[test]
-    fn a_time_may_be_given_in_three_ways() {
+    fn until_accepts_unix_time_rfc3339_and_duration() {
         assert_eq!(filters("").until().unwrap(), None);
         assert_eq!(filters(r#"{"until":["12"]}"#).until().unwrap(), Some(12_000_000_000));
         let time = filters(r#"{"until":["1970-01-01T00:00:01Z"]}"#).until().unwrap();

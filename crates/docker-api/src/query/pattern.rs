@@ -39,7 +39,7 @@ impl Patterns<'_> {
 impl Filters {
     /// Compiles the values of `key` as regular expressions. Fails with 400 if they exceed the limits.
     pub fn patterns(&self, key: &str) -> Result<Patterns<'_>> {
-        let values = self.of(key).iter().map(String::as_str);
+        let values = self.values(key).iter().map(String::as_str);
         let (expressions, literals): (Vec<_>, _) =
             values.partition(|value| value.contains(SPECIAL));
         check_limits(key, &expressions)?;
@@ -49,8 +49,8 @@ impl Filters {
 
     /// Returns the values of `key` for a caller that compiles them itself. Fails with 400 if they exceed the limits.
     pub fn limited(&self, key: &str) -> Result<&[String]> {
-        check_limits(key, self.of(key))?;
-        Ok(self.of(key))
+        check_limits(key, self.values(key))?;
+        Ok(self.values(key))
     }
 }
 

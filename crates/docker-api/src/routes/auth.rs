@@ -12,23 +12,23 @@ use tonic::Code;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
-use crate::registry_auth::registry;
+use crate::registry_auth::registry_name;
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
-    Router::new().route("/auth", post(check))
+    Router::new().route("/auth", post(check_credentials))
 }
 
-async fn check(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
+async fn check_credentials(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
     let auth = RegistryAuth {
-        registry: registry(&body.text("serveraddress")?).to_owned(),
-        username: body.text("username")?,
-        password: body.text("password")?,
-        identity_token: body.text("identitytoken")?,
+        registry: registry_name(&body.string("serveraddress")?).to_owned(),
+        username: body.string("username")?,
+        password: body.string("password")?,
+        identity_token: body.string("identitytoken")?,
     };
     let request = CheckRegistryAuthRequest { auth: Some(auth) };
-    let checked = api.client().images().check_registry_auth(request).await;
-    checked.map_err(|status| match status.code() {
+    let result = api.client().images().check_registry_auth(request).await;
+    result.map_err(|status| match status.code() {
         // Clients tell a wrong password from all else by it.
         Code::PermissionDenied => Error::new(StatusCode::UNAUTHORIZED, status.message()),
         _ => status.into(),

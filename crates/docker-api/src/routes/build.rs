@@ -11,8 +11,8 @@ use axum::extract::{Request, State};
 use axum::response::{Json, Response};
 use axum::routing::post;
 use serde_json::{Value, json};
-use swarm_build::{BuildError, Builder, Built, Context, Usage, file_name};
-use swarm_docker_json::time::rfc3339;
+use swarm_builder::{BuildError, Builder, BuiltImage, Context, Usage, file_name};
+use swarm_docker_types::time::rfc3339;
 use swarm_dockerfile::excerpt;
 use tokio::sync::mpsc;
 use tokio_util::io::SyncIoBridge;
@@ -20,13 +20,13 @@ use tokio_util::io::SyncIoBridge;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
-use crate::routes::events::untagged;
-use crate::routes::images::lines::{self, Lines};
-use crate::routes::images::{tell, upload};
-use output::{Shown, short};
+use crate::routes::events::strip_tag;
+use crate::routes::images::json_progress::{self, ProgressWriter};
+use crate::routes::images::{emit_event, upload};
+use output::{OutputFormatter, short_id};
 
 /// Events that wait for a slow client.
-const QUEUE: usize = 256;
+const EVENT_QUEUE_SIZE: usize = 256;
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
@@ -35,48 +35,52 @@ pub fn routes() -> Router<Api> {
 
 async fn build(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     let (parts, body) = request.into_parts();
-    let mut wanted = request::read(&api, &query).await?;
+    let mut build_request = request::parse(&api, &query).await?;
     let credentials = Arc::new(request::credentials(&parts.headers)?);
-    let (own, is_quiet, remote) = (api.clone(), query.flag("q"), query.text("remote").to_owned());
-    let name = Some(query.text("dockerfile")).filter(|name| !name.is_empty());
+    let (task_api, is_quiet, remote) =
+        (api.clone(), query.flag("q"), query.get("remote").to_owned());
+    let name = Some(query.get("dockerfile")).filter(|name| !name.is_empty());
     let name = name.unwrap_or("Dockerfile").to_owned();
-    let tags = query.texts("t").into_iter().filter(|tag| !tag.is_empty()).map(str::to_owned);
+    let tags = query.get_all("t").into_iter().filter(|tag| !tag.is_empty()).map(str::to_owned);
     let tags: Vec<String> = tags.collect();
-    lines::answer(&api, |lines| async move {
-        let images = own.engine().images();
+    json_progress::respond(&api, |lines| async move {
+        let images = task_api.engine().images();
         let unpack =
             |archive| async move { Context::unpack(images, SyncIoBridge::new(archive)).await };
         let context = match remote.as_str() {
-            "" => upload::take(body, |_| (), unpack).await,
-            address => Context::at(images, address).await,
+            "" => upload::receive(body, |_| (), unpack).await,
+            address => Context::from_url(images, address).await,
         };
-        let context = context.map_err(of_build)?;
-        let text = context.dockerfile(&name).await.map_err(of_build)?;
-        wanted.dockerfile = text.clone();
-        let (events, mut told) = mpsc::channel(QUEUE);
-        let building = async {
-            let made = own.builder().build(wanted, context, credentials, events).await?;
-            made.name(&tags).await
+        let context = context.map_err(to_api_error)?;
+        let dockerfile = context.dockerfile(&name).await.map_err(to_api_error)?;
+        build_request.dockerfile = dockerfile.clone();
+        let (events, mut event_rx) = mpsc::channel(EVENT_QUEUE_SIZE);
+        let run_build = async {
+            let result =
+                task_api.builder().build(build_request, context, credentials, events).await?;
+            result.store(&tags).await
         };
-        let showing = async {
-            let mut shown = Shown::default();
-            while let Some(event) = told.recv().await {
-                let text = shown.text(event.what);
+        let stream_output = async {
+            let mut formatter = OutputFormatter::default();
+            while let Some(event) = event_rx.recv().await {
+                let text = formatter.format(event.kind);
                 if !is_quiet && !text.is_empty() {
-                    lines.say(json!({ "stream": text })).await;
+                    lines.send(json!({ "stream": text })).await;
                 }
             }
         };
-        let (built, ()) = tokio::join!(building, showing);
+        let (built, ()) = tokio::join!(run_build, stream_output);
         match built {
-            Ok(built) => end(&own, &lines, built, is_quiet).await,
+            Ok(built) => report_success(&task_api, &lines, built, is_quiet).await,
             Err(error) => {
-                if let Some(place) =
-                    error.lines().filter(|_| error.exit_code().is_some() || is_late(&error))
+                if let Some(span) =
+                    error.lines().filter(|_| error.exit_code().is_some() || is_step_error(&error))
                 {
-                    lines.say(json!({ "stream": excerpt(&text, file_name(&name), place) })).await;
+                    lines
+                        .send(json!({ "stream": excerpt(&dockerfile, file_name(&name), span) }))
+                        .await;
                 }
-                return fail(&lines, error).await;
+                return report_failure(&lines, error).await;
             }
         }
         Ok(())
@@ -85,26 +89,26 @@ async fn build(State(api): State<Api>, query: Query, request: Request) -> Result
 }
 
 /// Whether something was told before the error, so that the answer has begun.
-fn is_late(error: &BuildError) -> bool {
+fn is_step_error(error: &BuildError) -> bool {
     matches!(error, BuildError::Step { .. })
 }
 
 /// Clients find the image by these words.
-async fn end(api: &Api, lines: &Lines, built: Built, is_quiet: bool) {
+async fn report_success(api: &Api, lines: &ProgressWriter, output: BuiltImage, is_quiet: bool) {
     if is_quiet {
-        return lines.say(json!({ "stream": format!("{}\n", built.id) })).await;
+        return lines.send(json!({ "stream": format!("{}\n", output.id) })).await;
     }
-    lines.say(json!({ "aux": { "ID": built.id } })).await;
-    let text = format!("Successfully built {}\n", short(&built.id));
-    lines.say(json!({ "stream": text })).await;
-    for name in built.names {
-        tell(api, "tag", &built.id, untagged(&name));
-        lines.say(json!({ "stream": format!("Successfully tagged {name}\n") })).await;
+    lines.send(json!({ "aux": { "ID": output.id } })).await;
+    let text = format!("Successfully built {}\n", short_id(&output.id));
+    lines.send(json!({ "stream": text })).await;
+    for name in output.names {
+        emit_event(api, "tag", &output.id, strip_tag(&name));
+        lines.send(json!({ "stream": format!("Successfully tagged {name}\n") })).await;
     }
 }
 
-async fn fail(lines: &Lines, error: BuildError) -> Result<()> {
-    let Some(code) = error.exit_code() else { return Err(of_build(error)) };
+async fn report_failure(lines: &ProgressWriter, error: BuildError) -> Result<()> {
+    let Some(code) = error.exit_code() else { return Err(to_api_error(error)) };
     // Clients know it by these words, with a capital.
     let message = error.cause().to_string().replacen("the", "The", 1);
     let detail = json!({ "code": code, "message": message });
@@ -114,10 +118,10 @@ async fn fail(lines: &Lines, error: BuildError) -> Result<()> {
 }
 
 /// The error with the status that Docker has for its cause.
-pub fn of_build(error: BuildError) -> Error {
+pub fn to_api_error(error: BuildError) -> Error {
     let message = error.to_string();
     let cause = match error {
-        BuildError::Step { source, .. } => of_build(*source),
+        BuildError::Step { source, .. } => to_api_error(*source),
         BuildError::Image(error) => error.into(),
         BuildError::Engine(error) => error.into(),
         BuildError::Containers(error) => error.into(),
@@ -135,27 +139,27 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let until = filters.until()?;
     let builder: &Builder = api.builder();
     let keep = ["keep-storage", "reserved-space", "max-used-space"];
-    let keep = keep.iter().map(|name| query.text(name)).find(|text| !["", "0"].contains(text));
+    let keep = keep.iter().map(|name| query.get(name)).find(|text| !["", "0"].contains(text));
     let (removed, freed) = match keep {
         Some(text) => {
-            let wrong = |_| Error::invalid(format!("invalid keep-storage '{text}': want bytes"));
-            builder.trim(text.parse().map_err(wrong)?).await
+            let invalid = |_| Error::invalid(format!("invalid keep-storage '{text}': want bytes"));
+            builder.trim(text.parse().map_err(invalid)?).await
         }
         None => {
             let is_all = query.flag("all");
-            let ids = filters.of("id").to_vec();
+            let ids = filters.values("id").to_vec();
             let nanos = |seconds: u64| {
                 i64::try_from(seconds).unwrap_or(i64::MAX).saturating_mul(1_000_000_000)
             };
-            let passes = |usage: &Usage| {
+            let should_prune = |usage: &Usage| {
                 (is_all || !usage.is_shared)
-                    && until.is_none_or(|until| nanos(usage.used) < until)
+                    && until.is_none_or(|until| nanos(usage.last_used) < until)
                     && (ids.is_empty() || ids.iter().any(|id| usage.id.starts_with(id)))
             };
-            builder.prune(passes).await
+            builder.prune(should_prune).await
         }
     }
-    .map_err(of_build)?;
+    .map_err(to_api_error)?;
     Ok(Json(json!({ "CachesDeleted": removed, "SpaceReclaimed": freed })))
 }
 
@@ -165,20 +169,20 @@ pub async fn usage(api: &Api) -> Result<Value> {
         let time = UNIX_EPOCH + Duration::from_secs(seconds);
         rfc3339(Some(&swarm_api::time::timestamp(time)))
     };
-    let shown = |usage: Usage| {
+    let to_json = |usage: Usage| {
         json!({
             "ID": usage.id,
-            "Type": if usage.is_folder { "exec.cachemount" } else { "regular" },
+            "Type": if usage.is_cache_mount { "exec.cachemount" } else { "regular" },
             // It has the command line and the build arguments of the step.
             "Description": if api.is_restricted() { "" } else { usage.description.as_str() },
             "InUse": false,
             "Shared": usage.is_shared,
             "Size": usage.size,
             "CreatedAt": time(usage.created),
-            "LastUsedAt": time(usage.used),
-            "UsageCount": usage.uses,
+            "LastUsedAt": time(usage.last_used),
+            "UsageCount": usage.usage_count,
         })
     };
-    let all = api.builder().usage().await.map_err(of_build)?;
-    Ok(all.into_iter().map(shown).collect())
+    let entries = api.builder().usage().await.map_err(to_api_error)?;
+    Ok(entries.into_iter().map(to_json).collect())
 }

@@ -6,16 +6,16 @@ use axum::http::StatusCode;
 use axum::response::Json;
 use axum::routing::post;
 use serde_json::{Value, json};
-use swarm_containers::settings::Settings;
 use swarm_engine::image::{Empty, ImageConfig, NewImage, Origin};
+use swarm_standalone::host_config::Settings;
 
 use crate::api::Api;
-use crate::container_spec::health;
+use crate::container_spec::parse_healthcheck;
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::routes::containers;
-use crate::routes::images::{named, now};
+use crate::routes::images::{join_reference, now_rfc3339};
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
@@ -28,49 +28,58 @@ async fn commit(
     query: Query,
     body: Fields,
 ) -> Result<(StatusCode, Json<Value>)> {
-    let container = containers::find(&api, query.text("container"))?;
-    let mut config = config(body)?;
-    config.change(&query.texts("changes"))?;
-    let exposed = Settings::of(&container).exposed;
-    let port = |(port, protocol): (u16, swarm_containers::settings::Protocol)| {
+    let container = containers::find(&api, query.get("container"))?;
+    let mut config = parse_config(body)?;
+    config.apply_changes(&query.get_all("changes"))?;
+    let exposed = Settings::from_container(&container).exposed;
+    let port = |(port, protocol): (u16, swarm_standalone::host_config::Protocol)| {
         (format!("{port}/{}", protocol.name()), Empty {})
     };
     config.exposed_ports.extend(exposed.into_iter().map(port));
-    let repository = query.text("repo");
-    let shown = query.text("comment");
-    let (author, comment) = (query.text("author").to_owned(), query.text("comment").to_owned());
+    let repository = query.get("repo");
+    let event_comment = query.get("comment");
+    let (author, comment) = (query.get("author").to_owned(), query.get("comment").to_owned());
     let new = NewImage {
-        name: (!repository.is_empty()).then(|| named(repository, query.text("tag"))),
+        name: (!repository.is_empty()).then(|| join_reference(repository, query.get("tag"))),
         config,
         origin: Origin { author, comment, ..Origin::default() },
-        created: Some(now()),
+        created: Some(now_rfc3339()),
         platform: None,
     };
     // Who does not say otherwise wants files that fit together.
-    let suspend = query.text("pause").is_empty() || query.flag("pause");
-    let image = api.engine().commit(&container.id, new, suspend).await?;
-    api.tell_of(&container, "commit", &[("comment", shown), ("imageID", &image.id)]);
+    let pause = query.get("pause").is_empty() || query.flag("pause");
+    let image = api.engine().commit(&container.id, new, pause).await?;
+    api.emit_container_event(
+        &container,
+        "commit",
+        &[("comment", event_comment), ("imageID", &image.id)],
+    );
     Ok((StatusCode::CREATED, Json(json!({ "Id": image.id }))))
 }
 
 /// What the client wants the image's containers to run instead of what this one runs.
-fn config(mut body: Fields) -> Result<ImageConfig> {
+fn parse_config(mut body: Fields) -> Result<ImageConfig> {
     let keys = |body: &mut Fields, key| {
         Ok::<_, crate::error::Error>(
-            body.named(key)?.into_iter().map(|(key, _)| (key, Empty {})).collect(),
+            body.named_objects(key)?.into_iter().map(|(key, _)| (key, Empty {})).collect(),
         )
     };
     Ok(ImageConfig {
-        user: body.text("User")?,
+        user: body.string("User")?,
         exposed_ports: keys(&mut body, "ExposedPorts")?,
-        env: body.texts("Env")?,
-        entrypoint: body.texts("Entrypoint")?,
-        cmd: body.texts("Cmd")?,
+        env: body.strings("Env")?,
+        entrypoint: body.strings("Entrypoint")?,
+        cmd: body.strings("Cmd")?,
         volumes: keys(&mut body, "Volumes")?,
-        working_dir: body.text("WorkingDir")?,
+        working_dir: body.string("WorkingDir")?,
         labels: body.map("Labels")?,
-        stop_signal: body.text("StopSignal")?,
-        healthcheck: body.maybe("Healthcheck")?.map(health).transpose()?.as_ref().map(Into::into),
+        stop_signal: body.string("StopSignal")?,
+        healthcheck: body
+            .optional_object("Healthcheck")?
+            .map(parse_healthcheck)
+            .transpose()?
+            .as_ref()
+            .map(Into::into),
         ..ImageConfig::default()
     })
 }

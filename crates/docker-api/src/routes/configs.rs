@@ -10,8 +10,8 @@ use swarm_api::{
     ConfigSpec, CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
     UpdateConfigRequest,
 };
-use swarm_client::ask;
-use swarm_docker_json::config::config as shown;
+use swarm_client::call;
+use swarm_docker_types::config::config as to_json;
 
 use crate::api::Api;
 use crate::error::Result;
@@ -29,12 +29,15 @@ pub fn routes() -> Router<Api> {
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "name", "names"])?;
-    let wanted = swarm_api::Filters { names: filters.of("names").to_vec(), ..filters.of_objects() };
-    let answer = ask!(api, list_configs, ListConfigsRequest { filters: Some(wanted) })?;
-    Ok(Json(answer.configs.iter().map(shown).collect()))
+    let list_filters = swarm_api::Filters {
+        names: filters.values("names").to_vec(),
+        ..filters.to_object_filters()
+    };
+    let response = call!(api, list_configs, ListConfigsRequest { filters: Some(list_filters) })?;
+    Ok(Json(response.configs.iter().map(to_json).collect()))
 }
 
-fn read(mut body: Fields) -> Result<ConfigSpec> {
+fn parse_spec(mut body: Fields) -> Result<ConfigSpec> {
     Ok(ConfigSpec {
         annotations: Some(body.annotations()?),
         data: body.bytes("Data")?,
@@ -43,14 +46,14 @@ fn read(mut body: Fields) -> Result<ConfigSpec> {
 }
 
 async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
-    let request = CreateConfigRequest { spec: Some(read(body)?) };
-    let made = ask!(api, create_config, request)?.config.unwrap_or_default();
-    Ok((StatusCode::CREATED, Json(json!({ "ID": made.id }))))
+    let request = CreateConfigRequest { spec: Some(parse_spec(body)?) };
+    let config = call!(api, create_config, request)?.config.unwrap_or_default();
+    Ok((StatusCode::CREATED, Json(json!({ "ID": config.id }))))
 }
 
 async fn inspect(State(api): State<Api>, Path(config): Path<String>) -> Result<Json<Value>> {
-    let answer = ask!(api, get_config, GetConfigRequest { config })?;
-    Ok(Json(shown(&answer.config.unwrap_or_default())))
+    let response = call!(api, get_config, GetConfigRequest { config })?;
+    Ok(Json(to_json(&response.config.unwrap_or_default())))
 }
 
 async fn update(
@@ -60,12 +63,12 @@ async fn update(
     body: Fields,
 ) -> Result<()> {
     let version = Some(query.version("config")?);
-    let request = UpdateConfigRequest { config_id, version, spec: Some(read(body)?) };
-    ask!(api, update_config, request)?;
+    let request = UpdateConfigRequest { config_id, version, spec: Some(parse_spec(body)?) };
+    call!(api, update_config, request)?;
     Ok(())
 }
 
 async fn remove(State(api): State<Api>, Path(config): Path<String>) -> Result<StatusCode> {
-    ask!(api, remove_config, RemoveConfigRequest { config })?;
+    call!(api, remove_config, RemoveConfigRequest { config })?;
     Ok(StatusCode::NO_CONTENT)
 }

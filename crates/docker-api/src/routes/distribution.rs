@@ -25,13 +25,13 @@ async fn inspect(
 ) -> Result<Json<Value>> {
     let missing = || Error::not_found("page not found");
     let reference = path.strip_suffix("/json").ok_or_else(missing)?.to_owned();
-    let auth = registry_auth::of(&headers, &reference)?;
+    let auth = registry_auth::for_image(&headers, &reference)?;
     let request = ResolveImageRequest { reference, auth, local_only: false };
-    let found = api.client().images().resolve_image(request).await?.into_inner();
-    let digest = found.pinned.split_once('@').map_or("", |(_, digest)| digest);
+    let resolved = api.client().images().resolve_image(request).await?.into_inner();
+    let digest = resolved.pinned.split_once('@').map_or("", |(_, digest)| digest);
     let platform = |p: &Platform| json!({"architecture": p.architecture, "os": p.os});
     Ok(Json(json!({
-        "Descriptor": {"mediaType": found.media_type, "digest": digest, "size": found.size},
-        "Platforms": found.platforms.iter().map(platform).collect::<Vec<_>>(),
+        "Descriptor": {"mediaType": resolved.media_type, "digest": digest, "size": resolved.size},
+        "Platforms": resolved.platforms.iter().map(platform).collect::<Vec<_>>(),
     })))
 }

@@ -11,7 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::{Stream, StreamExt, future, stream};
-use swarm_api::time::nanos_of;
+use swarm_api::time::unix_nanos;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -39,7 +39,7 @@ const FILTERS: &[&str] = &[
     "volume",
 ];
 /// Those that match the beginning of an object's id or name, whatever its kind is.
-const BEGINNINGS: &[&str] =
+const PREFIX_FILTERS: &[&str] =
     &["config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"];
 
 /// The calls of this module.
@@ -53,35 +53,39 @@ async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     if let (Some(since), Some(until)) = (since, until)
         && since > until
     {
-        let text =
-            format!("since {} is later than until {}", query.text("since"), query.text("until"));
-        return Err(Error::invalid(text));
+        let message =
+            format!("since {} is later than until {}", query.get("since"), query.get("until"));
+        return Err(Error::invalid(message));
     }
-    let (past, news) = api.events().listen();
+    let (past, receiver) = api.events().subscribe();
     // Without a time only what happens from now on is told.
-    let past = past.into_iter().filter(move |event| since.is_some_and(|since| event.at >= since));
+    let past =
+        past.into_iter().filter(move |event| since.is_some_and(|since| event.time_nano >= since));
     // What is past is told also if `until` is.
-    let all = stream::iter(past).chain(following(news).take_until(reached(until)));
+    let events = stream::iter(past).chain(live_events(receiver).take_until(wait_until(until)));
     // Redaction comes first, so that filters cannot probe the removed parts.
     let is_restricted = api.is_restricted();
-    let all = all.filter_map(move |event| {
+    let events = events.filter_map(move |event| {
         future::ready(if is_restricted { redact::event(event) } else { Some(event) })
     });
-    let shown = move |event: &Arc<Event>| {
-        future::ready(until.is_none_or(|until| event.at <= until) && is_shown(event, &filters))
+    let should_send = move |event: &Arc<Event>| {
+        future::ready(
+            until.is_none_or(|until| event.time_nano <= until) && matches_filters(event, &filters),
+        )
     };
-    let lines = all.filter(shown).map(|event| Bytes::from(format!("{}\n", event.json())));
+    let lines =
+        events.filter(should_send).map(|event| Bytes::from(format!("{}\n", event.to_json())));
     Ok(([(CONTENT_TYPE, "application/json")], api.stream(lines)).into_response())
 }
 
 /// Events as they come. A client that is too slow loses some and goes on, as with Docker.
-fn following(news: Receiver<Arc<Event>>) -> impl Stream<Item = Arc<Event>> + Send {
-    stream::unfold(news, |mut news| async move {
+fn live_events(receiver: Receiver<Arc<Event>>) -> impl Stream<Item = Arc<Event>> + Send {
+    stream::unfold(receiver, |mut receiver| async move {
         loop {
-            match news.recv().await {
-                Ok(event) => return Some((event, news)),
-                Err(RecvError::Lagged(lost)) => {
-                    tracing::info!(lost, "a client that listens to events is too slow");
+            match receiver.recv().await {
+                Ok(event) => return Some((event, receiver)),
+                Err(RecvError::Lagged(dropped)) => {
+                    tracing::info!(dropped, "a client that listens to events is too slow");
                 }
                 Err(RecvError::Closed) => return None,
             }
@@ -90,43 +94,47 @@ fn following(news: Receiver<Arc<Event>>) -> impl Stream<Item = Arc<Event>> + Sen
 }
 
 /// Comes to its end at `until`, which may be over already.
-fn reached(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let Some(until) = until else { return Box::pin(future::pending()) };
-    let left = until.saturating_sub(nanos_of(SystemTime::now()));
-    let left = Duration::from_nanos(u64::try_from(left).unwrap_or(0));
-    Box::pin(tokio::time::sleep(left))
+    let remaining = until.saturating_sub(unix_nanos(SystemTime::now()));
+    let remaining = Duration::from_nanos(u64::try_from(remaining).unwrap_or(0));
+    Box::pin(tokio::time::sleep(remaining))
 }
 
 /// Whether the event passes all filters. Several values of one filter are alternatives, except labels.
-fn is_shown(event: &Event, filters: &Filters) -> bool {
+fn matches_filters(event: &Event, filters: &Filters) -> bool {
     let any = |key: &str, matches: &dyn Fn(&str) -> bool| {
-        let wanted = filters.of(key);
-        wanted.is_empty() || wanted.iter().any(|value| matches(value))
+        let values = filters.values(key);
+        values.is_empty() || values.iter().any(|value| matches(value))
     };
     let value = |key: &str| event.attributes.get(key).map_or("", String::as_str);
-    let begins = |key: &&str| {
-        any(key, &|wanted| event.id.starts_with(wanted) || value("name").starts_with(wanted))
+    let matches_prefix = |key: &&str| {
+        any(key, &|expected| event.id.starts_with(expected) || value("name").starts_with(expected))
     };
     let image = if event.kind == "image" { value("name") } else { value("image") };
     any("type", &|kind| kind == event.kind)
-        && any("scope", &|scope| scope == event.scope.word())
-        && any("event", &|action| is_action(&event.action, action))
-        && BEGINNINGS.iter().all(begins)
-        && any("image", &|wanted| [event.id.as_str(), image, untagged(image)].contains(&wanted))
-        && filters.of("label").iter().all(|label| match label.split_once('=') {
-            Some((key, wanted)) => event.attributes.get(key).is_some_and(|value| value == wanted),
+        && any("scope", &|scope| scope == event.scope.as_str())
+        && any("event", &|action| matches_action(&event.action, action))
+        && PREFIX_FILTERS.iter().all(matches_prefix)
+        && any("image", &|expected| {
+            [event.id.as_str(), image, strip_tag(image)].contains(&expected)
+        })
+        && filters.values("label").iter().all(|label| match label.split_once('=') {
+            Some((key, expected)) => {
+                event.attributes.get(key).is_some_and(|value| value == expected)
+            }
             None => event.attributes.contains_key(label),
         })
 }
 
 /// `health_status` stands for all that health checks say.
-fn is_action(action: &str, wanted: &str) -> bool {
+fn matches_action(action: &str, expected: &str) -> bool {
     let kind = action.split_once(':').map_or(action, |(kind, _)| kind);
-    action == wanted || kind == wanted
+    action == expected || kind == expected
 }
 
 /// The name of an image without its tag or digest.
-pub fn untagged(image: &str) -> &str {
+pub fn strip_tag(image: &str) -> &str {
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     match name.rsplit_once(':') {
         // What follows the colon of a port has a slash.
@@ -141,20 +149,20 @@ mod tests {
     use crate::events::Scope;
 
     #[test]
-    fn an_event_is_shown_if_it_passes_all_filters() {
+    fn event_must_match_all_filters() {
         let event = Event::new("container", "health_status: healthy", "c1a2", Scope::Local, 0)
             .with("name", "web.1")
             .with("image", "hub:5000/busybox:1.36")
             .with("tier", "front");
-        let shown = |filters: &str| is_shown(&event, &Filters::parse(filters).unwrap());
-        for passes in [
+        let matches = |filters: &str| matches_filters(&event, &Filters::parse(filters).unwrap());
+        for matching in [
             "{}",
             r#"{"type":["image","container"],"scope":["local"]}"#,
             r#"{"container":["web"],"event":["health_status"]}"#,
             r#"{"container":["c1"],"label":["tier=front","name"]}"#,
             r#"{"image":["hub:5000/busybox"]}"#,
         ] {
-            assert!(shown(passes), "{passes}");
+            assert!(matches(matching), "{matching}");
         }
         for hidden in [
             r#"{"type":["service"]}"#,
@@ -163,7 +171,7 @@ mod tests {
             r#"{"event":["die"]}"#,
             r#"{"image":["busybox"]}"#,
         ] {
-            assert!(!shown(hidden), "{hidden}");
+            assert!(!matches(hidden), "{hidden}");
         }
     }
 }

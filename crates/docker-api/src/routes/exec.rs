@@ -14,12 +14,12 @@ use swarm_engine::{Command, Phase, TerminalSize};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
-use crate::execs::Wanted;
+use crate::execs::ExecConfig;
 use crate::fields::Fields;
-use crate::logs::Form;
+use crate::hijack::UpgradeRequest;
+use crate::logs::LogFormat;
 use crate::query::Query;
 use crate::routes::containers::{find, terminal_size};
-use crate::upgraded::Wish;
 use crate::version::Version;
 
 /// The calls of this module.
@@ -38,51 +38,53 @@ async fn create(
 ) -> Result<(StatusCode, Json<Value>)> {
     let container = find(&api, &id)?;
     if container.phase != Phase::Running {
-        let text = format!("container {} is not running", container.id);
-        return Err(Error::new(StatusCode::CONFLICT, text));
+        let message = format!("container {} is not running", container.id);
+        return Err(Error::new(StatusCode::CONFLICT, message));
     }
     if container.is_paused {
-        let text = format!("Container {id} is paused, unpause the container before exec");
-        return Err(Error::new(StatusCode::CONFLICT, text));
+        let message = format!("Container {id} is paused, unpause the container before exec");
+        return Err(Error::new(StatusCode::CONFLICT, message));
     }
     let privileged = body.flag("Privileged")?;
     if privileged {
-        api.refuse_operator("a privileged command")?;
+        api.deny_operator("a privileged command")?;
     }
-    let args = body.texts("Cmd")?;
+    let args = body.strings("Cmd")?;
     if args.is_empty() {
         return Err(Error::invalid("No exec command specified"));
     }
-    let detach_keys = body.text("DetachKeys")?;
+    let detach_keys = body.string("DetachKeys")?;
     let keys = DetachKeys::parse(&detach_keys).map_err(|e| Error::invalid(e.to_string()))?;
-    let set = |text: String| Some(text).filter(|text| !text.is_empty());
+    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
     let command = Command {
         args,
-        env: body.texts("Env")?,
-        workdir: set(body.text("WorkingDir")?),
-        user: set(body.text("User")?),
+        env: body.strings("Env")?,
+        workdir: non_empty(body.string("WorkingDir")?),
+        user: non_empty(body.string("User")?),
         privileged,
     };
-    let told = (api.events().clone(), Event::of_container(&container, ""));
-    let wanted = Wanted {
+    let event_source = (api.events().clone(), Event::for_container(&container, ""));
+    let config = ExecConfig {
         container: container.id,
         command,
         has_terminal: body.flag("Tty")?,
-        size: size(&body.take("ConsoleSize")).unwrap_or_default(),
+        size: parse_console_size(&body.take("ConsoleSize")).unwrap_or_default(),
         stdin: body.flag("AttachStdin")?,
         stdout: body.flag("AttachStdout")?,
         stderr: body.flag("AttachStderr")?,
         detach_keys,
         keys,
     };
-    let id = api.execs().make(wanted, Some(told))?;
+    let id = api.execs().create(config, Some(event_source))?;
     Ok((StatusCode::CREATED, Json(json!({ "Id": id }))))
 }
 
 /// Height and width.
-fn size(value: &Value) -> Option<TerminalSize> {
-    let side = |at: usize| value.get(at)?.as_u64().and_then(|side| u16::try_from(side).ok());
-    Some(TerminalSize { rows: side(0)?, columns: side(1)? })
+fn parse_console_size(value: &Value) -> Option<TerminalSize> {
+    let dimension = |index: usize| {
+        value.get(index)?.as_u64().and_then(|dimension| u16::try_from(dimension).ok())
+    };
+    Some(TerminalSize { rows: dimension(0)?, columns: dimension(1)? })
 }
 
 async fn start(
@@ -91,23 +93,23 @@ async fn start(
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<Response> {
-    let wish = Wish::of(&mut request);
+    let upgrade = UpgradeRequest::from_request(&mut request);
     let mut body = Fields::from_request(request, &()).await?;
     let exec = api.execs().get(&id)?;
-    let size = size(&body.take("ConsoleSize")).unwrap_or(exec.wanted.size);
+    let size = parse_console_size(&body.take("ConsoleSize")).unwrap_or(exec.config.size);
     if body.flag("Detach")? {
-        run::detached(&api, exec, size).await?;
+        run::start_detached(&api, exec, size).await?;
         return Ok(StatusCode::OK.into_response());
     }
     // Who starts a command says how its output is to be written, whatever it was made with.
-    let form = Form::new(body.flag("Tty")?, version);
+    let framing = LogFormat::new(body.flag("Tty")?, version);
     // A client of ours hears by the status of the answer that a command cannot run.
     if body.flag("StartFirst")?
-        && let Some(wish) = wish
+        && let Some(upgrade) = upgrade
     {
-        return run::started(&api, exec, size, form, wish).await;
+        return run::start_then_attach(&api, exec, size, framing, upgrade).await;
     }
-    run::attached(&api, exec, size, form, wish).await
+    run::start_attached(&api, exec, size, framing, upgrade).await
 }
 
 async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
@@ -116,5 +118,5 @@ async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) ->
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
-    Ok(Json(api.execs().get(&id)?.shown()))
+    Ok(Json(api.execs().get(&id)?.inspect()))
 }

@@ -1,14 +1,14 @@
 //! `/images`: those of this node.
 
 mod import;
-pub mod lines;
+mod inspect;
+pub mod json_progress;
 mod list;
 mod load;
 mod pull;
 mod push;
 mod remove;
 mod save;
-mod shown;
 pub mod upload;
 
 use axum::Router;
@@ -22,86 +22,90 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::query::Query;
-use crate::routes::events::untagged;
+use crate::routes::events::strip_tag;
 use crate::{redact, registry_auth};
 
+pub use inspect::healthcheck;
 pub use list::summary;
-pub use shown::healthcheck;
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/images/create", post(create))
-        .route("/images/get", get(save::several))
+        .route("/images/get", get(save::save_many))
         .route("/images/json", get(list::list))
         .route("/images/load", post(load::load))
         .route("/images/prune", post(remove::prune))
         // Names have slashes.
-        .route("/images/{*name}", get(look).post(act).delete(remove::remove))
+        .route("/images/{*name}", get(dispatch_get).post(dispatch_post).delete(remove::remove))
 }
 
 /// `POST /images/create`: an image comes from a registry or from the body.
 async fn create(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
-    match (query.text("fromImage"), query.text("fromSrc")) {
+    match (query.get("fromImage"), query.get("fromSrc")) {
         ("", "") => Err(Error::invalid("either fromImage or fromSrc must say what to create")),
         ("", "-") => import::import(&api, &query, request.into_body()).await,
-        ("", _) => Err(Error::not_built("fromSrc with a URL")),
+        ("", _) => Err(Error::unsupported("fromSrc with a URL")),
         _ => pull::pull(&api, &query, request.headers()).await,
     }
 }
 
 /// `GET /images/NAME/json`, `history` and `get`
-async fn look(State(api): State<Api>, Path(path): Path<String>) -> Result<Response> {
-    let (name, what) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
-    match what {
+async fn dispatch_get(State(api): State<Api>, Path(path): Path<String>) -> Result<Response> {
+    let (name, action) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
+    match action {
         "get" => save::save(&api, vec![name.to_owned()]).await,
-        "history" => Ok(Json(shown::history(&find(&api, name).await?)).into_response()),
+        "history" => Ok(Json(inspect::history(&find(&api, name).await?)).into_response()),
         "json" => {
             let image = find(&api, name).await?;
             let origin = api.engine().images().origin(&image).await?;
-            let mut response = shown::inspected(&image, origin);
+            let mut response = inspect::inspect_response(&image, origin);
             if api.is_restricted() {
                 redact::image(&mut response);
             }
             Ok(Json(response).into_response())
         }
-        _ => Err(Error::not_built(&format!("GET /images/{path}"))),
+        _ => Err(Error::unsupported(&format!("GET /images/{path}"))),
     }
 }
 
 /// `POST /images/NAME/tag` and `push`
-async fn act(
+async fn dispatch_post(
     State(api): State<Api>,
     Path(path): Path<String>,
     query: Query,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let (name, what) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
-    match what {
+    let (name, action) = path.rsplit_once('/').unwrap_or(("", path.as_str()));
+    match action {
         "push" => push::push(&api, name, &query, &headers).await,
         "tag" => {
-            let new = named(query.text("repo"), query.text("tag"));
-            api.engine().images().tag(name, &new).await.map_err(|error| missing(name, error))?;
+            let target = join_reference(query.get("repo"), query.get("tag"));
+            api.engine()
+                .images()
+                .tag(name, &target)
+                .await
+                .map_err(|error| map_not_found(name, error))?;
             let image = find(&api, name).await?;
-            let name = Reference::parse(&new).map_or(new, |new| new.familiar());
-            tell(&api, "tag", &image.id, &name);
+            let name = Reference::parse(&target).map_or(target, |reference| reference.familiar());
+            emit_event(&api, "tag", &image.id, &name);
             Ok(StatusCode::CREATED.into_response())
         }
-        _ => Err(Error::not_built(&format!("POST /images/{path}"))),
+        _ => Err(Error::unsupported(&format!("POST /images/{path}"))),
     }
 }
 
 /// Tells of something that was done with an image.
-pub fn tell(api: &Api, action: &str, id: &str, name: &str) {
-    api.events().tell(Event::here("image", action, id).with("name", name));
+pub fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
+    api.events().emit(Event::local("image", action, id).with("name", name));
 }
 
 async fn find(api: &Api, name: &str) -> Result<Image> {
-    api.engine().images().get(name).await.map_err(|error| missing(name, error))
+    api.engine().images().get(name).await.map_err(|error| map_not_found(name, error))
 }
 
 /// Says as Docker does that there is no such image. Clients know it by these words.
-fn missing(name: &str, error: ImageError) -> Error {
+fn map_not_found(name: &str, error: ImageError) -> Error {
     match error {
         ImageError::NotFound(_) => Error::not_found(format!("No such image: {name}")),
         error => error.into(),
@@ -109,34 +113,34 @@ fn missing(name: &str, error: ImageError) -> Error {
 }
 
 /// The name of an image that clients tell in two parts. The second one, a tag or a digest, may be in the first one as well.
-pub fn named(repository: &str, tag: &str) -> String {
+pub fn join_reference(repository: &str, tag: &str) -> String {
     match tag {
         "" => repository.to_owned(),
-        digest if digest.contains(':') => format!("{}@{digest}", untagged(repository)),
-        tag => format!("{}:{tag}", untagged(repository)),
+        digest if digest.contains(':') => format!("{}@{digest}", strip_tag(repository)),
+        tag => format!("{}:{tag}", strip_tag(repository)),
     }
 }
 
-pub fn platform(query: &Query) -> Result<Option<Platform>> {
-    let asked = Some(query.text("platform")).filter(|text| !text.is_empty());
-    Ok(asked.map(str::parse).transpose()?)
+pub fn platform_param(query: &Query) -> Result<Option<Platform>> {
+    let value = Some(query.get("platform")).filter(|text| !text.is_empty());
+    Ok(value.map(str::parse).transpose()?)
 }
 
 /// Fails if the request is about some of an image's platforms. An image has one here.
-fn refuse_platform(query: &Query) -> Result<()> {
-    if query.text("platform").is_empty() { Ok(()) } else { Err(Error::not_built("platform")) }
+fn reject_platform(query: &Query) -> Result<()> {
+    if query.get("platform").is_empty() { Ok(()) } else { Err(Error::unsupported("platform")) }
 }
 
 /// The credentials that came with the request, for the registry of the image.
 fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<image::RegistryAuth>> {
-    let auth = registry_auth::of(headers, image)?;
+    let auth = registry_auth::for_image(headers, image)?;
     Ok(auth.and_then(|auth| {
         image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
     }))
 }
 
 /// The time in RFC 3339.
-pub fn now() -> String {
+pub fn now_rfc3339() -> String {
     jiff::Timestamp::now().to_string()
 }
 
@@ -145,14 +149,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_comes_in_two_parts_or_in_one() {
+    fn joins_repository_with_tag_or_digest() {
         for (repository, tag, name) in [
             ("web", "", "web"),
             ("hub:5000/web", "1", "hub:5000/web:1"),
             ("web:1", "2", "web:2"),
             ("web", "sha256:ab", "web@sha256:ab"),
         ] {
-            assert_eq!(named(repository, tag), name);
+            assert_eq!(join_reference(repository, tag), name);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `/networks`: those of the cluster, and those of this node alone. A node that manages nothing shows only these, as Docker does.
 
-mod built_in;
 mod connect;
-mod own;
+mod local;
+mod predefined;
 mod spec;
 
 use std::collections::HashSet;
@@ -17,22 +17,22 @@ use swarm_api::name::is_node_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{
-    CreateNetworkRequest, ExamineNetworksRequest, GetNetworkRequest, InfoRequest,
+    CreateNetworkRequest, DiagnoseNetworksRequest, GetNetworkRequest, InfoRequest,
     ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest, Network, Node,
     RemoveNetworkRequest, Task,
 };
-use swarm_client::{CallError, ask};
-use swarm_docker_json::network::{Members, containers, network as shown, peers, verbose};
+use swarm_client::{CallError, call};
+use swarm_docker_types::network::{Members, containers, network as to_json, peers, verbose};
 use tonic::Code;
 
 use crate::api::Api;
+use crate::audit::Audit;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::fields::Fields;
-use crate::query::{Filters, Query, TRUTH, is_true};
-use crate::record::Audit;
+use crate::query::{BOOL_VALUES, Filters, Query, is_true};
 
-use self::spec::Wanted;
+use self::spec::NetworkCreate;
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
@@ -46,35 +46,38 @@ pub fn routes() -> Router<Api> {
 }
 
 /// The cluster's networks; on a node that is no manager, those that it is in.
-async fn of_cluster(api: &Api) -> Result<Vec<Network>> {
-    match ask!(api.client(), list_networks, ListNetworksRequest::default()) {
-        Ok(answer) => Ok(answer.networks),
-        Err(CallError::NotManager(_)) => Ok((api.facts().assigned)().networks),
+async fn cluster_networks(api: &Api) -> Result<Vec<Network>> {
+    match call!(api.client(), list_networks, ListNetworksRequest::default()) {
+        Ok(response) => Ok(response.networks),
+        Err(CallError::NotManager(_)) => Ok((api.system_info().assignments)().networks),
         Err(error) => Err(error.into()),
     }
 }
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
-    let known = ["dangling", "driver", "id", "label", "name", "scope", "type"];
-    let filters = query.filters(&known)?;
-    filters.check(&[("type", &["custom", "builtin"]), ("dangling", TRUTH)])?;
-    let mut networks = of_cluster(&api).await?;
-    if !filters.of("dangling").is_empty() && !networks.is_empty() {
-        let used = used(&api).await?;
-        let dangles = |network: &Network| !network.is_ingress() && !used.contains(&network.id);
-        networks.retain(|n| filters.allow("dangling", |value| is_true(value) == dangles(n)));
+    let allowed = ["dangling", "driver", "id", "label", "name", "scope", "type"];
+    let filters = query.filters(&allowed)?;
+    filters.validate(&[("type", &["custom", "builtin"]), ("dangling", BOOL_VALUES)])?;
+    let mut networks = cluster_networks(&api).await?;
+    if !filters.values("dangling").is_empty() && !networks.is_empty() {
+        let used = used_networks(&api).await?;
+        let is_dangling = |network: &Network| !network.is_ingress() && !used.contains(&network.id);
+        networks
+            .retain(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n)));
     }
     networks.retain(|network| !network.is_pending_delete());
     // Nobody can do without those that every node has.
-    let dangles = |own: &Network| !is_built_in(own) && api.containers().members(&own.id).is_empty();
-    let own = own::all(&api).into_iter();
-    networks
-        .extend(own.filter(|n| filters.allow("dangling", |value| is_true(value) == dangles(n))));
-    let passes = matcher(&filters)?;
-    Ok(Json(networks.iter().filter(|network| passes(network)).map(shown).collect()))
+    let is_dangling =
+        |local: &Network| !is_predefined(local) && api.containers().members(&local.id).is_empty();
+    let local = local::all(&api).into_iter();
+    networks.extend(
+        local.filter(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n))),
+    );
+    let matches = matcher(&filters)?;
+    Ok(Json(networks.iter().filter(|network| matches(network)).map(to_json).collect()))
 }
 
-fn is_built_in(network: &Network) -> bool {
+fn is_predefined(network: &Network) -> bool {
     is_node_network(network.name())
 }
 
@@ -85,27 +88,27 @@ fn matcher(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
         let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
         ids.matches(&network.id)
             && names.matches(network.name())
-            && filters.allow("driver", |wanted| wanted == driver)
-            && filters.allow("scope", |scope| scope == network.scope())
-            && filters.allow("type", |kind| (kind == "builtin") == is_built_in(network))
-            && filters.have_labels("label", network.labels())
+            && filters.match_any("driver", |expected| expected == driver)
+            && filters.match_any("scope", |scope| scope == network.scope())
+            && filters.match_any("type", |kind| (kind == "builtin") == is_predefined(network))
+            && filters.match_labels("label", network.labels())
     })
 }
 
 /// Ids of the networks that services or connected tasks are in.
-async fn used(api: &Api) -> Result<HashSet<String>> {
-    let services = ask!(api, list_services, ListServicesRequest::default())?.services;
-    let tasks = ask!(api, list_tasks, ListTasksRequest::default())?.tasks;
-    let wanted = services.iter().flat_map(|s| s.networks()).map(|network| network.target.clone());
+async fn used_networks(api: &Api) -> Result<HashSet<String>> {
+    let services = call!(api, list_services, ListServicesRequest::default())?.services;
+    let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
+    let targets = services.iter().flat_map(|s| s.networks()).map(|network| network.target.clone());
     let tasks = tasks.into_iter().filter(|task| !task.is_terminal());
-    Ok(wanted.chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id)).collect())
+    Ok(targets.chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id)).collect())
 }
 
 /// The network that is meant: one of this node before one of the cluster.
 async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
     let missing = || Error::not_found(format!("network {reference} not found"));
     if matches!(scope, "" | "local")
-        && let Some(network) = own::find(api, reference)
+        && let Some(network) = local::find(api, reference)
     {
         return Ok(network);
     }
@@ -113,16 +116,16 @@ async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
         return Err(missing());
     }
     let request = GetNetworkRequest { network: reference.to_owned() };
-    match ask!(api.client(), get_network, request) {
-        Ok(answer) => answer.network.ok_or_else(missing),
+    match call!(api.client(), get_network, request) {
+        Ok(response) => response.network.ok_or_else(missing),
         Err(CallError::NotManager(_)) => {
-            let known = (api.facts().assigned)().networks.into_iter();
-            let is_meant = |network: &Network| {
+            let assigned = (api.system_info().assignments)().networks.into_iter();
+            let matches = |network: &Network| {
                 network.name() == reference || network.id.starts_with(reference)
             };
-            known.filter(is_meant).max_by_key(|n| n.name() == reference).ok_or_else(missing)
+            assigned.filter(matches).max_by_key(|n| n.name() == reference).ok_or_else(missing)
         }
-        Err(CallError::Refused(status)) if status.code() == Code::NotFound => Err(missing()),
+        Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Err(missing()),
         Err(error) => Err(error.into()),
     }
 }
@@ -132,60 +135,61 @@ async fn inspect(
     Path(reference): Path<String>,
     query: Query,
 ) -> Result<Json<Value>> {
-    let scope = query.text("scope");
+    let scope = query.get("scope");
     if scope == "swarm" && is_node_network(&reference) {
-        return Ok(Json(built_in::of_swarm(&reference)));
+        return Ok(Json(predefined::swarm_scoped(&reference)));
     }
     let network = find(&api, &reference, scope).await?;
     if network.scope() == "local" {
-        let mut whole = shown(&network);
-        whole["Containers"] = own::members(&api, &network).into();
-        return Ok(Json(whole));
+        let mut details = to_json(&network);
+        details["Containers"] = local::members(&api, &network).into();
+        return Ok(Json(details));
     }
-    let nodes = match ask!(api.client(), list_nodes, ListNodesRequest::default()) {
-        Ok(answer) => answer.nodes,
+    let nodes = match call!(api.client(), list_nodes, ListNodesRequest::default()) {
+        Ok(response) => response.nodes,
         Err(CallError::NotManager(_)) => {
-            let tasks = (api.facts().assigned)().tasks;
+            let tasks = (api.system_info().assignments)().tasks;
             let tasks: Vec<Task> = tasks.iter().map(|task| Task::clone(task)).collect();
-            let mut whole = shown(&network);
-            whole["Containers"] = members(&api, &network, &tasks);
-            return Ok(Json(whole));
+            let mut details = to_json(&network);
+            details["Containers"] = members(&api, &network, &tasks);
+            return Ok(Json(details));
         }
         Err(error) => return Err(error.into()),
     };
-    let mut whole = if query.flag("verbose") {
-        in_whole(&api, &network, &nodes).await?
+    let mut details = if query.flag("verbose") {
+        inspect_verbose(&api, &network, &nodes).await?
     } else {
-        shown(&network)
+        to_json(&network)
     };
-    whole["Peers"] = peers(&network, &nodes);
+    details["Peers"] = peers(&network, &nodes);
     let info = api.client().node().info(InfoRequest {}).await?.into_inner();
-    let here = ListTasksRequest { node_ids: vec![info.node_id], ..ListTasksRequest::default() };
-    whole["Containers"] = members(&api, &network, &ask!(api, list_tasks, here)?.tasks);
-    Ok(Json(whole))
+    let request = ListTasksRequest { node_ids: vec![info.node_id], ..ListTasksRequest::default() };
+    details["Containers"] = members(&api, &network, &call!(api, list_tasks, request)?.tasks);
+    Ok(Json(details))
 }
 
 /// The containers of this node in a network of the cluster, of which these are the tasks.
 fn members(api: &Api, network: &Network, tasks: &[Task]) -> Value {
-    let mut all = containers(network, tasks);
-    if let Some(all) = all.as_object_mut() {
-        all.extend(own::members(api, network));
+    let mut entries = containers(network, tasks);
+    if let Some(entries) = entries.as_object_mut() {
+        entries.extend(local::members(api, network));
     }
-    all
+    entries
 }
 
 /// With all that is in it on all nodes.
-async fn in_whole(api: &Api, network: &Network, nodes: &[Node]) -> Result<Value> {
-    let services = ask!(api, list_services, ListServicesRequest::default())?.services;
-    let tasks = ask!(api, list_tasks, ListTasksRequest::default())?.tasks;
+async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result<Value> {
+    let services = call!(api, list_services, ListServicesRequest::default())?.services;
+    let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
     let examined = if network.vni == 0 {
         Vec::new()
     } else {
-        let request = ExamineNetworksRequest { networks: vec![network.id.clone()], fresh: false };
-        let answer = api.client().examination().examine_networks(request).await;
-        answer?.into_inner().examined
+        let request =
+            DiagnoseNetworksRequest { networks: vec![network.id.clone()], refresh: false };
+        let response = api.client().diagnostics().diagnose_networks(request).await;
+        response?.into_inner().diagnoses
     };
-    let members = Members { nodes, services: &services, tasks: &tasks, examined: &examined };
+    let members = Members { nodes, services: &services, tasks: &tasks, diagnoses: &examined };
     Ok(verbose(network, &members))
 }
 
@@ -194,21 +198,21 @@ async fn create(
     audit: Audit,
     body: Fields,
 ) -> Result<(StatusCode, Json<Value>)> {
-    let spec = match spec::read(body)? {
-        Wanted::OfCluster(spec) => spec,
-        Wanted::OfNode(wanted) => {
-            audit.set_object(format!("network {}", wanted.name));
-            api.refuse_operator("a network of this node")?;
-            let made = api.containers().create_network(wanted).await?;
-            tell(&api, "create", &made.id, &made.name);
-            return Ok((StatusCode::CREATED, Json(json!({"Id": made.id, "Warning": ""}))));
+    let spec = match spec::parse(body)? {
+        NetworkCreate::Swarm(spec) => spec,
+        NetworkCreate::Local(config) => {
+            audit.set_object(format!("network {}", config.name));
+            api.deny_operator("a network of this node")?;
+            let created = api.containers().create_network(config).await?;
+            emit_event(&api, "create", &created.id, &created.name);
+            return Ok((StatusCode::CREATED, Json(json!({"Id": created.id, "Warning": ""}))));
         }
     };
     audit.delegate();
     let request = CreateNetworkRequest { spec: Some(spec) };
-    let made = ask!(api, create_network, request)?;
-    let id = made.network.unwrap_or_default().id;
-    let body = json!({"Id": id, "Warning": made.warnings.join("; ")});
+    let created = call!(api, create_network, request)?;
+    let id = created.network.unwrap_or_default().id;
+    let body = json!({"Id": id, "Warning": created.warnings.join("; ")});
     Ok((StatusCode::CREATED, Json(body)))
 }
 
@@ -219,19 +223,19 @@ async fn remove(
 ) -> Result<StatusCode> {
     let network = find(&api, &reference, "").await?;
     audit.set_object(format!("network {}", network.name()));
-    if is_built_in(&network) {
+    if is_predefined(&network) {
         let name = network.name();
-        let text = format!("{name} is a pre-defined network and cannot be removed");
-        return Err(Error::new(StatusCode::FORBIDDEN, text));
+        let message = format!("{name} is a pre-defined network and cannot be removed");
+        return Err(Error::new(StatusCode::FORBIDDEN, message));
     }
     if network.scope() == "local" {
-        api.refuse_operator("a network of this node")?;
+        api.deny_operator("a network of this node")?;
         let removed = api.containers().remove_network(&network.id).await?;
-        tell(&api, "destroy", &removed.id, &removed.name);
+        emit_event(&api, "destroy", &removed.id, &removed.name);
         return Ok(StatusCode::NO_CONTENT);
     }
     audit.delegate();
-    ask!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })?;
+    call!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -260,21 +264,24 @@ async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Jso
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
     let mut removed = Vec::new();
-    let own = own::all(&api).into_iter().filter(|n| !is_built_in(n) && goes(n, &filters, until));
-    for network in own {
+    let local = local::all(&api)
+        .into_iter()
+        .filter(|n| !is_predefined(n) && should_prune(n, &filters, until));
+    for network in local {
         // A container is in it, or it was removed meanwhile.
-        if let Ok(gone) = api.containers().remove_network(&network.id).await {
-            tell(&api, "destroy", &gone.id, &gone.name);
-            removed.push(gone.name);
+        if let Ok(deleted) = api.containers().remove_network(&network.id).await {
+            emit_event(&api, "destroy", &deleted.id, &deleted.name);
+            removed.push(deleted.name);
         }
     }
     // The managers record the removal of each cluster network.
     audit.set_objects("network", &removed);
-    for network in of_cluster(&api).await?.iter().filter(|n| goes(n, &filters, until)) {
+    for network in cluster_networks(&api).await?.iter().filter(|n| should_prune(n, &filters, until))
+    {
         let request = RemoveNetworkRequest { network: network.id.clone() };
-        match ask!(api.client(), remove_network, request) {
+        match call!(api.client(), remove_network, request) {
             Ok(_) => removed.push(network.name().to_owned()),
-            Err(CallError::Refused(status)) if is_kept(status.code()) => {}
+            Err(CallError::Rejected(status)) if is_skippable(status.code()) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -282,22 +289,22 @@ async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Jso
 }
 
 /// Tells those who listen of a change to a network of this node.
-fn tell(api: &Api, action: &str, id: &str, name: &str) {
-    let event = Event::here("network", action, id);
-    api.events().tell(event.with("name", name).with("type", "bridge"));
+fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
+    let event = Event::local("network", action, id);
+    api.events().emit(event.with("name", name).with("type", "bridge"));
 }
 
 /// It is used, or was removed meanwhile.
-fn is_kept(code: Code) -> bool {
+fn is_skippable(code: Code) -> bool {
     matches!(code, Code::FailedPrecondition | Code::NotFound)
 }
 
-fn goes(network: &Network, filters: &Filters, until: Option<i64>) -> bool {
-    let made = network.meta().and_then(|meta| meta.created_at.as_ref()).map(to_nanos);
+fn should_prune(network: &Network, filters: &Filters, until: Option<i64>) -> bool {
+    let created_at = network.meta().and_then(|meta| meta.created_at.as_ref()).map(to_nanos);
     !network.is_ingress()
         && !network.is_pending_delete()
-        && until.is_none_or(|until| made.is_some_and(|made| made < until))
-        && filters.prune_labels(network.labels())
+        && until.is_none_or(|until| created_at.is_some_and(|created_at| created_at < until))
+        && filters.match_prune_labels(network.labels())
 }
 
 #[cfg(test)]
@@ -315,14 +322,14 @@ mod tests {
     }
 
     fn filters(json: &str) -> Filters {
-        let known = ["driver", "id", "label", "label!", "name", "scope", "type"];
-        Query::of(&[("filters", json)]).filters(&known).unwrap()
+        let allowed = ["driver", "id", "label", "label!", "name", "scope", "type"];
+        Query::from_pairs(&[("filters", json)]).filters(&allowed).unwrap()
     }
 
     #[test]
-    fn networks_are_filtered_as_docker_does() {
+    fn network_filters_match_docker() {
         let net = network("shop_net", false);
-        for (filter, shown) in [
+        for (filter, expected) in [
             (r#"{"name":["shop"]}"#, true),
             (r#"{"name":["^shop_net$"]}"#, true),
             (r#"{"name":["^shop$"]}"#, false),
@@ -331,17 +338,17 @@ mod tests {
             (r#"{"scope":["swarm"],"driver":["overlay"],"label":["tier=db"]}"#, true),
             (r#"{"scope":["local"]}"#, false),
         ] {
-            assert_eq!(matcher(&filters(filter)).unwrap()(&net), shown, "{filter}");
+            assert_eq!(matcher(&filters(filter)).unwrap()(&net), expected, "{filter}");
         }
         assert!(matcher(&filters(r#"{"type":["custom"]}"#)).unwrap()(&network("ingress", true)));
     }
 
     #[test]
-    fn the_ingress_network_and_what_is_filtered_are_not_pruned() {
-        assert!(goes(&network("a", false), &filters(""), None));
-        assert!(!goes(&network("a", true), &filters(""), None));
-        assert!(!goes(&network("a", false), &filters(r#"{"label!":["tier"]}"#), None));
-        assert!(!goes(&network("a", false), &filters(r#"{"label":["zone"]}"#), None));
-        assert!(!goes(&network("a", false), &filters(""), Some(1)));
+    fn prune_skips_ingress_and_filtered_networks() {
+        assert!(should_prune(&network("a", false), &filters(""), None));
+        assert!(!should_prune(&network("a", true), &filters(""), None));
+        assert!(!should_prune(&network("a", false), &filters(r#"{"label!":["tier"]}"#), None));
+        assert!(!should_prune(&network("a", false), &filters(r#"{"label":["zone"]}"#), None));
+        assert!(!should_prune(&network("a", false), &filters(""), Some(1)));
     }
 }

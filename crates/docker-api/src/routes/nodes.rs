@@ -8,12 +8,12 @@ use futures::future::try_join;
 use serde_json::Value;
 use swarm_api::object::Stored;
 use swarm_api::{
-    Filters as Wanted, GetClusterRequest, GetNodeRequest, ListNodesRequest, Node, NodeAvailability,
-    NodeRole, NodeSpec, RemoveNodeRequest, UpdateNodeRequest,
+    Filters as ListFilters, GetClusterRequest, GetNodeRequest, ListNodesRequest, Node,
+    NodeAvailability, NodeRole, NodeSpec, RemoveNodeRequest, UpdateNodeRequest,
 };
-use swarm_client::ask;
-use swarm_docker_json::node::with_roots;
-use swarm_docker_json::tls::Roots;
+use swarm_client::call;
+use swarm_docker_types::node::with_roots;
+use swarm_docker_types::tls::RootCas;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -36,47 +36,49 @@ pub fn routes() -> Router<Api> {
 }
 
 /// By which clients tell whether a node trusts what the cluster trusts.
-async fn roots(api: &Api) -> Result<Roots> {
-    let cluster = ask!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
-    Ok(Roots::new(cluster.root_ca.as_ref()))
+async fn fetch_roots(api: &Api) -> Result<RootCas> {
+    let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
+    Ok(RootCas::new(cluster.root_ca.as_ref()))
 }
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
-    let request = request(&filters)?;
-    let (answer, roots) = try_join(async { ask!(api, list_nodes, request) }, roots(&api)).await?;
-    let shown = answer.nodes.iter().filter(|node| passes(node, &filters));
-    Ok(Json(shown.map(|node| with_roots(node, &roots)).collect()))
+    let request = list_request(&filters)?;
+    let (response, roots) =
+        try_join(async { call!(api, list_nodes, request) }, fetch_roots(&api)).await?;
+    let nodes = response.nodes.iter().filter(|node| matches_filters(node, &filters));
+    Ok(Json(nodes.map(|node| with_roots(node, &roots)).collect()))
 }
 
-fn request(filters: &Filters) -> Result<ListNodesRequest> {
+fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
     let role = |name: &String| {
-        let known = ROLES.iter().find(|(word, _)| word == name);
-        known.map(|(_, role)| i32::from(*role)).ok_or_else(|| {
+        let entry = ROLES.iter().find(|(value, _)| value == name);
+        entry.map(|(_, role)| i32::from(*role)).ok_or_else(|| {
             Error::invalid(format!("invalid role filter '{name}': want worker or manager"))
         })
     };
-    let wanted = Wanted { labels: Default::default(), ..filters.of_objects() };
-    let roles = filters.of("role").iter().map(role).collect::<Result<_>>()?;
-    Ok(ListNodesRequest { filters: Some(wanted), roles })
+    let list_filters = ListFilters { labels: Default::default(), ..filters.to_object_filters() };
+    let roles = filters.values("role").iter().map(role).collect::<Result<_>>()?;
+    Ok(ListNodesRequest { filters: Some(list_filters), roles })
 }
 
 /// Labels are those of the engine here, and those that managers gave the node have a filter of their own. Whoever is in the list
 /// has been accepted.
-fn passes(node: &Node, filters: &Filters) -> bool {
+fn matches_filters(node: &Node, filters: &Filters) -> bool {
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
-    filters.allow("membership", |word| word == "accepted")
-        && filters.have_labels("label", engine.map(|engine| &engine.labels))
-        && filters.have_labels("node.label", node.labels())
+    filters.match_any("membership", |value| value == "accepted")
+        && filters.match_labels("label", engine.map(|engine| &engine.labels))
+        && filters.match_labels("node.label", node.labels())
 }
 
 async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>> {
     let request = GetNodeRequest { node };
-    let (answer, roots) = try_join(async { ask!(api, get_node, request) }, roots(&api)).await?;
-    Ok(Json(with_roots(&answer.node.unwrap_or_default(), &roots)))
+    let (response, roots) =
+        try_join(async { call!(api, get_node, request) }, fetch_roots(&api)).await?;
+    Ok(Json(with_roots(&response.node.unwrap_or_default(), &roots)))
 }
 
-fn read(mut body: Fields) -> Result<NodeSpec> {
+fn parse_spec(mut body: Fields) -> Result<NodeSpec> {
     // Left out by mistake, they would make a manager a worker, and have a drained node take tasks.
     for key in ["Role", "Availability"] {
         if !body.has(key) {
@@ -84,8 +86,8 @@ fn read(mut body: Fields) -> Result<NodeSpec> {
         }
     }
     Ok(NodeSpec {
-        desired_role: body.word("Role", ROLES)?.into(),
-        availability: body.word("Availability", AVAILABILITIES)?.into(),
+        desired_role: body.one_of("Role", ROLES)?.into(),
+        availability: body.one_of("Availability", AVAILABILITIES)?.into(),
         annotations: Some(body.annotations()?),
     })
 }
@@ -97,12 +99,12 @@ async fn update(
     body: Fields,
 ) -> Result<()> {
     let version = Some(query.version("node")?);
-    ask!(api, update_node, UpdateNodeRequest { node_id, version, spec: Some(read(body)?) })?;
+    call!(api, update_node, UpdateNodeRequest { node_id, version, spec: Some(parse_spec(body)?) })?;
     Ok(())
 }
 
 async fn remove(State(api): State<Api>, Path(node): Path<String>, query: Query) -> Result<()> {
-    ask!(api, remove_node, RemoveNodeRequest { node, force: query.flag("force") })?;
+    call!(api, remove_node, RemoveNodeRequest { node, force: query.flag("force") })?;
     Ok(())
 }
 
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_of_the_engine_and_of_the_node_have_filters_of_their_own() {
+    fn engine_and_node_labels_use_separate_filters() {
         let labels = |key: &str| [(key.to_owned(), "1".to_owned())].into();
         let engine = EngineDescription { labels: labels("disk"), ..EngineDescription::default() };
         let spec = NodeSpec {
@@ -123,7 +125,7 @@ mod tests {
         };
         let description = NodeDescription { engine: Some(engine), ..NodeDescription::default() };
         let node = Node { spec: Some(spec), description: Some(description), ..Node::default() };
-        for (filter, shown) in [
+        for (filter, expected) in [
             (json!({"label": ["disk=1"], "node.label": ["zone"]}), true),
             (json!({"label": ["zone"]}), false),
             (json!({"node.label": ["zone=2"]}), false),
@@ -131,20 +133,20 @@ mod tests {
             (json!({"membership": ["pending"]}), false),
         ] {
             let text = filter.to_string();
-            let query = Query::of(&[("filters", &text)]);
+            let query = Query::from_pairs(&[("filters", &text)]);
             let filters = query.filters(&["label", "membership", "node.label"]).unwrap();
-            assert_eq!(passes(&node, &filters), shown, "{text}");
+            assert_eq!(matches_filters(&node, &filters), expected, "{text}");
         }
     }
 
     #[test]
-    fn a_spec_without_its_role_is_refused() {
-        let read = |json: &str| read(Fields::parse(json.as_bytes()).unwrap());
-        let whole =
-            read(r#"{"Role":"manager","Availability":"drain","Labels":{"a":"b"}}"#).unwrap();
-        assert_eq!(whole.desired_role(), NodeRole::Manager);
-        assert_eq!(whole.availability(), NodeAvailability::Drain);
-        assert!(read(r#"{"Availability":"active"}"#).unwrap_err().message.contains("Role"));
-        assert!(read(r#"{"Role":"king","Availability":"active"}"#).is_err());
+    fn rejects_spec_without_role() {
+        let parse = |json: &str| parse_spec(Fields::parse(json.as_bytes()).unwrap());
+        let spec =
+            parse(r#"{"Role":"manager","Availability":"drain","Labels":{"a":"b"}}"#).unwrap();
+        assert_eq!(spec.desired_role(), NodeRole::Manager);
+        assert_eq!(spec.availability(), NodeAvailability::Drain);
+        assert!(parse(r#"{"Availability":"active"}"#).unwrap_err().message.contains("Role"));
+        assert!(parse(r#"{"Role":"king","Availability":"active"}"#).is_err());
     }
 }

@@ -10,8 +10,8 @@ use swarm_api::{
     CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest, SecretSpec,
     UpdateSecretRequest,
 };
-use swarm_client::ask;
-use swarm_docker_json::secret::secret as shown;
+use swarm_client::call;
+use swarm_docker_types::secret::secret as to_json;
 
 use crate::api::Api;
 use crate::error::Result;
@@ -29,14 +29,17 @@ pub fn routes() -> Router<Api> {
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "label", "name", "names"])?;
-    let wanted = swarm_api::Filters { names: filters.of("names").to_vec(), ..filters.of_objects() };
-    let answer = ask!(api, list_secrets, ListSecretsRequest { filters: Some(wanted) })?;
-    Ok(Json(answer.secrets.iter().map(shown).collect()))
+    let list_filters = swarm_api::Filters {
+        names: filters.values("names").to_vec(),
+        ..filters.to_object_filters()
+    };
+    let response = call!(api, list_secrets, ListSecretsRequest { filters: Some(list_filters) })?;
+    Ok(Json(response.secrets.iter().map(to_json).collect()))
 }
 
-fn read(mut body: Fields) -> Result<SecretSpec> {
+fn parse_spec(mut body: Fields) -> Result<SecretSpec> {
     // What would ask another program for the data.
-    body.refuse("Driver")?;
+    body.reject_if_set("Driver")?;
     Ok(SecretSpec {
         annotations: Some(body.annotations()?),
         data: body.bytes("Data")?,
@@ -45,14 +48,14 @@ fn read(mut body: Fields) -> Result<SecretSpec> {
 }
 
 async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Value>)> {
-    let request = CreateSecretRequest { spec: Some(read(body)?) };
-    let made = ask!(api, create_secret, request)?.secret.unwrap_or_default();
-    Ok((StatusCode::CREATED, Json(json!({ "ID": made.id }))))
+    let request = CreateSecretRequest { spec: Some(parse_spec(body)?) };
+    let secret = call!(api, create_secret, request)?.secret.unwrap_or_default();
+    Ok((StatusCode::CREATED, Json(json!({ "ID": secret.id }))))
 }
 
 async fn inspect(State(api): State<Api>, Path(secret): Path<String>) -> Result<Json<Value>> {
-    let answer = ask!(api, get_secret, GetSecretRequest { secret })?;
-    Ok(Json(shown(&answer.secret.unwrap_or_default())))
+    let response = call!(api, get_secret, GetSecretRequest { secret })?;
+    Ok(Json(to_json(&response.secret.unwrap_or_default())))
 }
 
 async fn update(
@@ -62,12 +65,12 @@ async fn update(
     body: Fields,
 ) -> Result<()> {
     let version = Some(query.version("secret")?);
-    let request = UpdateSecretRequest { secret_id, version, spec: Some(read(body)?) };
-    ask!(api, update_secret, request)?;
+    let request = UpdateSecretRequest { secret_id, version, spec: Some(parse_spec(body)?) };
+    call!(api, update_secret, request)?;
     Ok(())
 }
 
 async fn remove(State(api): State<Api>, Path(secret): Path<String>) -> Result<StatusCode> {
-    ask!(api, remove_secret, RemoveSecretRequest { secret })?;
+    call!(api, remove_secret, RemoveSecretRequest { secret })?;
     Ok(StatusCode::NO_CONTENT)
 }

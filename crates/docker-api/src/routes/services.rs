@@ -15,21 +15,21 @@ use swarm_api::{
     CreateServiceRequest, Filters, GetServiceRequest, ListNetworksRequest, ListServicesRequest,
     LogSelector, RemoveServiceRequest, Service, ServiceCounts, ServiceSpec, UpdateServiceRequest,
 };
-use swarm_client::ask;
-use swarm_docker_json::attachment::Networks;
-use swarm_docker_json::service::{service as shown, status};
+use swarm_client::call;
+use swarm_docker_types::attachment::Networks;
+use swarm_docker_types::service::{service as to_json, status};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::list;
-use crate::logs::{self, Wanted};
+use crate::logs::{self, LogQuery};
 use crate::query::Query;
 use crate::version::Version;
 use crate::{registry_auth, service_spec};
 
 /// Services that are asked for by name. If more have changed, all are asked for: the managers look for each name in all services.
-const NAMED_MAX: usize = 64;
+const MAX_ID_FILTERS: usize = 64;
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
@@ -42,80 +42,80 @@ pub fn routes() -> Router<Api> {
 }
 
 /// The networks, for the addresses in them.
-pub async fn networks(api: &Api) -> Result<Networks> {
-    let answer = ask!(api, list_networks, ListNetworksRequest::default())?;
-    Ok(Networks::new(&answer.networks))
+pub async fn fetch_networks(api: &Api) -> Result<Networks> {
+    let response = call!(api, list_networks, ListNetworksRequest::default())?;
+    Ok(Networks::new(&response.networks))
 }
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(&["id", "label", "mode", "name", "runtime"])?;
-    let runtimes = filters.of("runtime");
+    let runtimes = filters.values("runtime");
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
         return Ok(Json(json!([])).into_response());
     }
     let request = ListServicesRequest {
-        filters: Some(filters.of_objects()),
-        modes: filters.of("mode").to_vec(),
-        without_history: true,
-        only_versions: true,
+        filters: Some(filters.to_object_filters()),
+        modes: filters.values("mode").to_vec(),
+        omit_history: true,
+        versions_only: true,
     };
-    let answer = ask!(api, list_services, request.clone())?;
-    let texts = api.service_texts();
-    let known: Vec<_> = answer.services.into_iter().map(|s| (texts.get(&s), s.id)).collect();
-    let new: Vec<&String> =
-        known.iter().filter(|(text, _)| text.is_none()).map(|(_, id)| id).collect();
-    let made = write_texts(&api, request, &new).await?;
+    let response = call!(api, list_services, request.clone())?;
+    let cache = api.service_cache();
+    let cached: Vec<_> = response.services.into_iter().map(|s| (cache.get(&s), s.id)).collect();
+    let missing: Vec<&String> =
+        cached.iter().filter(|(json, _)| json.is_none()).map(|(_, id)| id).collect();
+    let fetched = fetch_and_cache(&api, request, &missing).await?;
     // One that was removed meanwhile has no text.
-    let text = |(text, id): (Option<Arc<str>>, String)| {
-        Some((text.or_else(|| made.get(&id).cloned())?, id))
+    let json = |(json, id): (Option<Arc<str>>, String)| {
+        Some((json.or_else(|| fetched.get(&id).cloned())?, id))
     };
-    let shown: Vec<(Arc<str>, String)> = known.into_iter().filter_map(text).collect();
+    let entries: Vec<(Arc<str>, String)> = cached.into_iter().filter_map(json).collect();
     let with_counts = query.flag("status");
-    Ok(list::of(shown, move |(text, id), out| {
-        let counts = answer.counts.get(&id).filter(|_| with_counts);
-        append(out, &text, counts);
+    Ok(list::response(entries, move |(json, id), out| {
+        let counts = response.counts.get(&id).filter(|_| with_counts);
+        append_service(out, &json, counts);
     }))
 }
 
 /// The texts of the services with these ids, which are among those that were asked for. They are kept.
-async fn write_texts(
+async fn fetch_and_cache(
     api: &Api,
-    asked: ListServicesRequest,
+    base_request: ListServicesRequest,
     ids: &[&String],
 ) -> Result<HashMap<String, Arc<str>>> {
     if ids.is_empty() {
         return Ok(HashMap::new());
     }
-    let mut request = ListServicesRequest { only_versions: false, ..asked };
-    if ids.len() <= NAMED_MAX {
+    let mut request = ListServicesRequest { versions_only: false, ..base_request };
+    if ids.len() <= MAX_ID_FILTERS {
         let ids = ids.iter().map(|id| id.to_string()).collect();
         request.filters = Some(Filters { ids, ..Filters::default() });
     }
-    let mut services = ask!(api, list_services, request)?.services;
+    let mut services = call!(api, list_services, request)?.services;
     if api.is_restricted() {
         services.iter_mut().for_each(redact_service);
     }
     // Asked for later, so that those of all services are there.
-    let networks = networks(api).await?;
-    let write = |mut service: Service| {
+    let networks = fetch_networks(api).await?;
+    let serialize = |mut service: Service| {
         omit_defaults(&mut service);
-        let text: Arc<str> = shown(&service, &networks).to_string().into();
-        api.service_texts().keep(&service, &text);
-        (service.id, text)
+        let json: Arc<str> = to_json(&service, &networks).to_string().into();
+        api.service_cache().insert(&service, &json);
+        (service.id, json)
     };
-    Ok(services.into_iter().map(write).collect())
+    Ok(services.into_iter().map(serialize).collect())
 }
 
 /// Appends the object of this text, with another field if there are `counts`.
-fn append(out: &mut Vec<u8>, text: &str, counts: Option<&ServiceCounts>) {
-    match (counts, text.strip_suffix('}')) {
+fn append_service(out: &mut Vec<u8>, json: &str, counts: Option<&ServiceCounts>) {
+    match (counts, json.strip_suffix('}')) {
         (Some(counts), Some(fields)) => {
             out.extend_from_slice(fields.as_bytes());
             out.extend_from_slice(b",\"ServiceStatus\":");
             list::write(out, &status(counts));
             out.push(b'}');
         }
-        _ => out.extend_from_slice(text.as_bytes()),
+        _ => out.extend_from_slice(json.as_bytes()),
     }
 }
 
@@ -126,7 +126,7 @@ fn omit_defaults(service: &mut Service) {
 
 async fn find(api: &Api, reference: &str) -> Result<Service> {
     let request = GetServiceRequest { service: reference.to_owned() };
-    let mut service = ask!(api, get_service, request)?.service.unwrap_or_default();
+    let mut service = call!(api, get_service, request)?.service.unwrap_or_default();
     if api.is_restricted() {
         redact_service(&mut service);
     }
@@ -138,11 +138,11 @@ async fn inspect(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Json<Value>> {
-    let (mut service, networks) = try_join(find(&api, &id), networks(&api)).await?;
+    let (mut service, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
     if !query.flag("insertDefaults") {
         omit_defaults(&mut service);
     }
-    Ok(Json(shown(&service, &networks)))
+    Ok(Json(to_json(&service, &networks)))
 }
 
 /// The image that a spec's tasks run.
@@ -151,14 +151,14 @@ fn image(spec: &ServiceSpec) -> &str {
 }
 
 async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Result<Response> {
-    let spec = service_spec::read(body)?;
+    let spec = service_spec::parse(body)?;
     let request = CreateServiceRequest {
-        registry_auth: registry_auth::of(&headers, image(&spec))?,
+        registry_auth: registry_auth::for_image(&headers, image(&spec))?,
         spec: Some(spec),
     };
-    let answer = ask!(api, create_service, request)?;
-    let id = answer.service.unwrap_or_default().id;
-    let body = json!({"ID": id, "Warnings": or_null(answer.warnings)});
+    let response = call!(api, create_service, request)?;
+    let id = response.service.unwrap_or_default().id;
+    let body = json!({"ID": id, "Warnings": or_null(response.warnings)});
     Ok((StatusCode::CREATED, Json(body)).into_response())
 }
 
@@ -176,18 +176,19 @@ async fn update(
 ) -> Result<Json<Value>> {
     let version = Some(query.version("service")?);
     // The cluster keeps credentials beside the service, and not with each spec that it had.
-    let from = query.text("registryAuthFrom");
-    if !matches!(from, "" | "spec" | "previous-spec") {
-        let text =
-            format!("unsupported registryAuthFrom value '{from}': want spec or previous-spec");
-        return Err(Error::invalid(text));
+    let auth_source = query.get("registryAuthFrom");
+    if !matches!(auth_source, "" | "spec" | "previous-spec") {
+        let message = format!(
+            "unsupported registryAuthFrom value '{auth_source}': want spec or previous-spec"
+        );
+        return Err(Error::invalid(message));
     }
-    let rollback = match query.text("rollback") {
+    let rollback = match query.get("rollback") {
         "" | "none" => false,
         "previous" => true,
         other => {
-            let text = format!("unrecognized rollback option '{other}': want previous or none");
-            return Err(Error::invalid(text));
+            let message = format!("unrecognized rollback option '{other}': want previous or none");
+            return Err(Error::invalid(message));
         }
     };
     let stored = find(&api, &id).await?;
@@ -198,17 +199,17 @@ async fn update(
         ..UpdateServiceRequest::default()
     };
     if !rollback {
-        let mut spec = service_spec::read(body)?;
-        service_spec::keep_own(&mut spec, &stored.spec.unwrap_or_default());
-        request.registry_auth = registry_auth::of(&headers, image(&spec))?;
+        let mut spec = service_spec::parse(body)?;
+        service_spec::preserve_extensions(&mut spec, &stored.spec.unwrap_or_default());
+        request.registry_auth = registry_auth::for_image(&headers, image(&spec))?;
         request.spec = Some(spec);
     }
-    let answer = ask!(api, update_service, request)?;
-    Ok(Json(json!({"Warnings": or_null(answer.warnings)})))
+    let response = call!(api, update_service, request)?;
+    Ok(Json(json!({"Warnings": or_null(response.warnings)})))
 }
 
 async fn remove(State(api): State<Api>, Path(service): Path<String>) -> Result<()> {
-    ask!(api, remove_service, RemoveServiceRequest { service })?;
+    call!(api, remove_service, RemoveServiceRequest { service })?;
     Ok(())
 }
 
@@ -218,10 +219,9 @@ async fn read_logs(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Response> {
-    let wanted = Wanted::read(&query)?;
+    let params = LogQuery::parse(&query)?;
     let service = find(&api, &id).await?;
-    let has_terminal =
-        service.spec.as_ref().and_then(ServiceSpec::container).is_some_and(|c| c.tty);
+    let has_tty = service.spec.as_ref().and_then(ServiceSpec::container).is_some_and(|c| c.tty);
     let selector = LogSelector { service_ids: vec![service.id], ..LogSelector::default() };
-    logs::of_tasks(&api, selector, wanted, logs::Form::new(has_terminal, version)).await
+    logs::task_logs(&api, selector, params, logs::LogFormat::new(has_tty, version)).await
 }

@@ -15,12 +15,12 @@ use swarm_api::{
     JoinRequest, LeaveRequest, LocalState, NodeAvailability, RotateRootCaRequest, UnlockRequest,
     UpdateClusterRequest,
 };
-use swarm_client::ask;
-use swarm_docker_json::cluster::swarm as shown;
+use swarm_client::call;
+use swarm_docker_types::cluster::swarm as to_json;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use self::settings::Changes;
+use self::settings::SettingsUpdate;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
@@ -33,13 +33,13 @@ const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
 ];
 
 /// A node registers within a fraction of a second. On a busy machine it takes longer than clients want to wait.
-const READY_WITHIN: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two looks at the node.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const ALREADY: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave \
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave \
      this swarm and join another one.";
-const OUTSIDE: &str = "This node is not part of a swarm";
+const NOT_IN_SWARM: &str = "This node is not part of a swarm";
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
@@ -53,16 +53,16 @@ pub fn routes() -> Router<Api> {
         .route("/swarm/unlock", post(unlock))
 }
 
-async fn cluster(api: &Api) -> Result<Cluster> {
-    Ok(ask!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default())
+async fn fetch_cluster(api: &Api) -> Result<Cluster> {
+    Ok(call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default())
 }
 
 async fn inspect(State(api): State<Api>) -> Result<Json<Value>> {
-    Ok(Json(shown(&cluster(&api).await?)))
+    Ok(Json(to_json(&fetch_cluster(&api).await?)))
 }
 
 /// Whether this node is in a cluster, as far as it knows.
-async fn state(api: &Api) -> Result<LocalState> {
+async fn local_state(api: &Api) -> Result<LocalState> {
     Ok(api.client().node().info(InfoRequest {}).await?.into_inner().state())
 }
 
@@ -71,7 +71,7 @@ fn unavailable(message: &str) -> Error {
 }
 
 /// What the node itself refuses because of what it is at the moment, Docker calls unavailable.
-fn refused(status: Status) -> Error {
+fn to_api_error(status: Status) -> Error {
     if status.code() == Code::FailedPrecondition {
         unavailable(status.message())
     } else {
@@ -80,106 +80,110 @@ fn refused(status: Status) -> Error {
 }
 
 async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
-    let mut changes = Changes::read(body.object("Spec")?)?;
+    let mut changes = SettingsUpdate::parse(body.object("Spec")?)?;
     if body.flag("AutoLockManagers")? {
-        changes.lock();
+        changes.enable_autolock();
     }
     let request = InitRequest {
-        listen_addr: body.text("ListenAddr")?,
-        advertise_addr: body.text("AdvertiseAddr")?,
-        data_path_addr: body.text("DataPathAddr")?,
+        listen_addr: body.string("ListenAddr")?,
+        advertise_addr: body.string("AdvertiseAddr")?,
+        data_path_addr: body.string("DataPathAddr")?,
         data_path_port: body.number("DataPathPort")?.unwrap_or_default(),
-        default_addr_pool: body.texts("DefaultAddrPool")?,
+        default_addr_pool: body.strings("DefaultAddrPool")?,
         subnet_size: body.number("SubnetSize")?.unwrap_or_default(),
-        availability: body.word("Availability", AVAILABILITIES)?.into(),
+        availability: body.one_of("Availability", AVAILABILITIES)?.into(),
         force_new_cluster: body.flag("ForceNewCluster")?,
     };
-    if !request.force_new_cluster && state(&api).await? != LocalState::Inactive {
-        return Err(unavailable(ALREADY));
+    if !request.force_new_cluster && local_state(&api).await? != LocalState::Inactive {
+        return Err(unavailable(ALREADY_IN_SWARM));
     }
     let is_new = !request.force_new_cluster;
-    let made = api.client().node().init(request).await.map_err(refused)?.into_inner();
+    let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
     // Waits until the new manager serves.
-    let cluster = cluster(&api).await?;
-    if let Err(error) = settle(&api, cluster, &changes).await {
+    let cluster = fetch_cluster(&api).await?;
+    if let Err(error) = apply_initial_settings(&api, cluster, &changes).await {
         if is_new {
             // The client is told that there is no cluster, so there must be none.
-            let left = api.client().node().leave(LeaveRequest { force: true }).await;
-            left.map_err(refused)?;
+            let result = api.client().node().leave(LeaveRequest { force: true }).await;
+            result.map_err(to_api_error)?;
         }
         return Err(error);
     }
-    until_ready(&api, &made.node_id).await?;
-    Ok(Json(made.node_id.into()))
+    wait_until_ready(&api, &response.node_id).await?;
+    Ok(Json(response.node_id.into()))
 }
 
 /// Waits until the first node takes tasks, as Docker does. The swarm is there, so a node that takes longer is no failure.
-async fn until_ready(api: &Api, node: &str) -> Result<()> {
-    let deadline = Instant::now() + READY_WITHIN;
+async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
+    let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
-        let answer = ask!(api, get_node, GetNodeRequest { node: node.to_owned() })?;
-        if answer.node.is_some_and(|node| node.is_ready()) {
+        let response = call!(api, get_node, GetNodeRequest { node: node.to_owned() })?;
+        if response.node.is_some_and(|node| node.is_ready()) {
             break;
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Gives a new cluster the settings that it was asked for with.
-async fn settle(api: &Api, cluster: Cluster, changes: &Changes) -> Result<()> {
-    if changes.root.is_given() {
-        return Err(Error::not_built("a new swarm with a root of the user's (SigningCACert)"));
+async fn apply_initial_settings(
+    api: &Api,
+    cluster: Cluster,
+    changes: &SettingsUpdate,
+) -> Result<()> {
+    if changes.signing_ca.is_set() {
+        return Err(Error::unsupported("a new swarm with a root of the user's (SigningCACert)"));
     }
-    let before = cluster.spec.unwrap_or_default();
-    let mut spec = before.clone();
+    let current = cluster.spec.unwrap_or_default();
+    let mut spec = current.clone();
     changes.apply(&mut spec);
-    if spec == before {
+    if spec == current {
         return Ok(());
     }
     let version = cluster.meta.and_then(|meta| meta.version);
     let request = UpdateClusterRequest { version, spec: Some(spec), ..Default::default() };
-    ask!(api, update_cluster, request)?;
+    call!(api, update_cluster, request)?;
     Ok(())
 }
 
 async fn join(State(api): State<Api>, mut body: Fields) -> Result<()> {
     let request = JoinRequest {
-        listen_addr: body.text("ListenAddr")?,
-        advertise_addr: body.text("AdvertiseAddr")?,
-        data_path_addr: body.text("DataPathAddr")?,
-        remote_addrs: body.texts("RemoteAddrs")?,
-        token: body.text("JoinToken")?,
-        availability: body.word("Availability", AVAILABILITIES)?.into(),
+        listen_addr: body.string("ListenAddr")?,
+        advertise_addr: body.string("AdvertiseAddr")?,
+        data_path_addr: body.string("DataPathAddr")?,
+        remote_addrs: body.strings("RemoteAddrs")?,
+        token: body.string("JoinToken")?,
+        availability: body.one_of("Availability", AVAILABILITIES)?.into(),
     };
-    if state(&api).await? != LocalState::Inactive {
-        return Err(unavailable(ALREADY));
+    if local_state(&api).await? != LocalState::Inactive {
+        return Err(unavailable(ALREADY_IN_SWARM));
     }
-    api.client().node().join(request).await.map_err(refused)?;
+    api.client().node().join(request).await.map_err(to_api_error)?;
     Ok(())
 }
 
 async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
-    if state(&api).await? == LocalState::Inactive {
-        return Err(unavailable(OUTSIDE));
+    if local_state(&api).await? == LocalState::Inactive {
+        return Err(unavailable(NOT_IN_SWARM));
     }
     let request = LeaveRequest { force: query.flag("force") };
-    api.client().node().leave(request).await.map_err(refused)?;
+    api.client().node().leave(request).await.map_err(to_api_error)?;
     Ok(())
 }
 
 async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()> {
     let mut version = query.version("swarm")?;
-    let changes = Changes::read(body)?;
-    let mut spec = cluster(&api).await?.spec.unwrap_or_default();
-    if changes.replaces_root(&spec) {
+    let changes = SettingsUpdate::parse(body)?;
+    let mut spec = fetch_cluster(&api).await?.spec.unwrap_or_default();
+    if changes.rotates_root_ca(&spec) {
         let request = RotateRootCaRequest {
             version: Some(version),
-            certificate_pem: changes.root.certificate_pem.clone(),
-            key_pem: changes.root.key_pem.clone(),
+            certificate_pem: changes.signing_ca.certificate_pem.clone(),
+            key_pem: changes.signing_ca.key_pem.clone(),
         };
-        let turned = ask!(api, rotate_root_ca, request)?.cluster.unwrap_or_default();
-        version = turned.meta.and_then(|meta| meta.version).unwrap_or(version);
+        let rotated = call!(api, rotate_root_ca, request)?.cluster.unwrap_or_default();
+        version = rotated.meta.and_then(|meta| meta.version).unwrap_or(version);
     }
     changes.apply(&mut spec);
     let request = UpdateClusterRequest {
@@ -190,27 +194,27 @@ async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()
         rotate_unlock_key: query.flag("rotateManagerUnlockKey"),
         ..UpdateClusterRequest::default()
     };
-    ask!(api, update_cluster, request)?;
+    call!(api, update_cluster, request)?;
     Ok(())
 }
 
 async fn unlock_key(State(api): State<Api>) -> Result<Json<Value>> {
-    let key = ask!(api, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
+    let key = call!(api, get_unlock_key, GetUnlockKeyRequest {})?.unlock_key;
     Ok(Json(json!({ "UnlockKey": key })))
 }
 
 async fn unlock(State(api): State<Api>, mut body: Fields) -> Result<()> {
-    let key = body.text("UnlockKey")?;
-    match state(&api).await? {
+    let key = body.string("UnlockKey")?;
+    match local_state(&api).await? {
         LocalState::Locked => {}
-        LocalState::Inactive => return Err(unavailable(OUTSIDE)),
+        LocalState::Inactive => return Err(unavailable(NOT_IN_SWARM)),
         _ => return Err(Error::new(StatusCode::CONFLICT, "swarm is not locked")),
     }
     api.client().node().unlock(UnlockRequest { key }).await.map_err(|status| {
         if status.code() == Code::PermissionDenied {
             Error::invalid(status.message())
         } else {
-            refused(status)
+            to_api_error(status)
         }
     })?;
     Ok(())

@@ -9,13 +9,13 @@ use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use serde_json::{Value, json};
-use swarm_api::constraint::architecture;
+use swarm_api::constraint::normalize_arch;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
 
 use crate::api::Api;
 use crate::error::Result;
-use crate::query::{Query, TRUTH};
-use crate::version::{NEWEST, OLDEST, product};
+use crate::query::{BOOL_VALUES, Query};
+use crate::version::{MAX_VERSION, MIN_VERSION, server_version};
 
 /// The calls of this module.
 pub fn routes() -> Router<Api> {
@@ -28,17 +28,17 @@ pub fn routes() -> Router<Api> {
 }
 
 /// The version of the builder that clients are to speak with: BuildKit's. Those that cannot use the classic one.
-const BUILDER: &str = "2";
+const BUILDER_VERSION: &str = "2";
 
 async fn ping(State(api): State<Api>) -> Response {
     let membership = membership(&api).await;
-    let state = match (state(&membership), manages(&membership)) {
+    let state = match (state_name(&membership), is_manager(&membership)) {
         ("active", true) => "active/manager",
         ("active", false) => "active/worker",
         (state, _) => state,
     };
     let headers = [
-        (HeaderName::from_static("builder-version"), BUILDER),
+        (HeaderName::from_static("builder-version"), BUILDER_VERSION),
         (HeaderName::from_static("swarm"), state),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
@@ -47,8 +47,8 @@ async fn ping(State(api): State<Api>) -> Response {
 }
 
 async fn version(State(api): State<Api>) -> Json<Value> {
-    let facts = api.facts();
-    let (engine, machine) = (product(&facts.version), architecture(std::env::consts::ARCH));
+    let system = api.system_info();
+    let (engine, arch) = (server_version(&system.version), normalize_arch(std::env::consts::ARCH));
     Json(json!({
         "Platform": { "Name": "swarmd" },
         "Components": [
@@ -56,44 +56,44 @@ async fn version(State(api): State<Api>) -> Json<Value> {
                 "Name": "Engine",
                 "Version": engine,
                 "Details": {
-                    "ApiVersion": NEWEST.to_string(),
-                    "Arch": machine,
+                    "ApiVersion": MAX_VERSION.to_string(),
+                    "Arch": arch,
                     "BuildTime": "",
                     "Experimental": "false",
                     "GitCommit": "",
                     "GoVersion": "",
-                    "KernelVersion": facts.kernel,
-                    "MinAPIVersion": OLDEST.to_string(),
+                    "KernelVersion": system.kernel,
+                    "MinAPIVersion": MIN_VERSION.to_string(),
                     "Os": "linux",
                 },
             },
-            { "Name": "swarmd", "Version": facts.version, "Details": {} },
+            { "Name": "swarmd", "Version": system.version, "Details": {} },
         ],
         "Version": engine,
-        "ApiVersion": NEWEST.to_string(),
-        "MinAPIVersion": OLDEST.to_string(),
+        "ApiVersion": MAX_VERSION.to_string(),
+        "MinAPIVersion": MIN_VERSION.to_string(),
         "GitCommit": "",
         "GoVersion": "",
         "Os": "linux",
-        "Arch": machine,
-        "KernelVersion": facts.kernel,
+        "Arch": arch,
+        "KernelVersion": system.kernel,
     }))
 }
 
 /// There are none: what drives networks, volumes and logs is built in.
 async fn plugins(query: Query) -> Result<Json<Value>> {
-    query.filters(&["capability", "enabled"])?.check(&[("enabled", TRUTH)])?;
+    query.filters(&["capability", "enabled"])?.validate(&[("enabled", BOOL_VALUES)])?;
     Ok(Json(json!([])))
 }
 
 /// The node's part in a cluster; that of a node in none while the daemon does not say.
 async fn membership(api: &Api) -> InfoResponse {
-    let told = api.client().node().info(InfoRequest {}).await;
-    told.map(tonic::Response::into_inner).unwrap_or_default()
+    let result = api.client().node().info(InfoRequest {}).await;
+    result.map(tonic::Response::into_inner).unwrap_or_default()
 }
 
 /// In Docker's words.
-fn state(membership: &InfoResponse) -> &'static str {
+fn state_name(membership: &InfoResponse) -> &'static str {
     match membership.state() {
         LocalState::Inactive => "inactive",
         LocalState::Joining => "pending",
@@ -104,6 +104,6 @@ fn state(membership: &InfoResponse) -> &'static str {
 }
 
 /// Whether it can be asked for the cluster's objects, be there a leader or not.
-fn manages(membership: &InfoResponse) -> bool {
+fn is_manager(membership: &InfoResponse) -> bool {
     membership.state() == LocalState::InCluster && membership.role() == NodeRole::Manager
 }

@@ -8,15 +8,15 @@ use futures::future::try_join;
 use serde_json::{Value, json};
 use swarm_api::volume_credentials::redact_task;
 use swarm_api::{GetTaskRequest, ListTasksRequest, LogSelector, Task};
-use swarm_client::ask;
-use swarm_docker_json::task::{parse_state, task as shown};
+use swarm_client::call;
+use swarm_docker_types::task::{parse_state, task as to_json};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list;
-use crate::logs::{self, Wanted};
+use crate::logs::{self, LogQuery};
 use crate::query::{Filters, Query};
-use crate::routes::services::networks;
+use crate::routes::services::fetch_networks;
 use crate::version::Version;
 
 const FILTERS: &[&str] =
@@ -32,20 +32,22 @@ pub fn routes() -> Router<Api> {
 
 async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
-    let runtimes = filters.of("runtime");
+    let runtimes = filters.values("runtime");
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
         return Ok(Json(json!([])).into_response());
     }
-    let request = request(&filters)?;
-    let tasks = async { ask!(api, list_tasks, request) };
-    let (mut answer, networks) = try_join(tasks, networks(&api)).await?;
+    let request = list_request(&filters)?;
+    let tasks = async { call!(api, list_tasks, request) };
+    let (mut response, networks) = try_join(tasks, fetch_networks(&api)).await?;
     if api.is_restricted() {
-        answer.tasks.iter_mut().for_each(redact_task);
+        response.tasks.iter_mut().for_each(redact_task);
     }
-    Ok(list::of(answer.tasks, move |task, text| list::write(text, &shown(&task, &networks))))
+    Ok(list::response(response.tasks, move |task, text| {
+        list::write(text, &to_json(&task, &networks))
+    }))
 }
 
-fn request(filters: &Filters) -> Result<ListTasksRequest> {
+fn list_request(filters: &Filters) -> Result<ListTasksRequest> {
     let state = |name: &String| {
         let state = parse_state(&name.to_ascii_lowercase());
         let state = state.ok_or_else(|| {
@@ -54,17 +56,17 @@ fn request(filters: &Filters) -> Result<ListTasksRequest> {
         state.map(i32::from)
     };
     Ok(ListTasksRequest {
-        filters: Some(filters.of_objects()),
-        service_ids: filters.of("service").to_vec(),
-        node_ids: filters.of("node").to_vec(),
-        desired_states: filters.of("desired-state").iter().map(state).collect::<Result<_>>()?,
-        up_to_date: filters.of("_up-to-date").iter().any(|value| value == "true"),
+        filters: Some(filters.to_object_filters()),
+        service_ids: filters.values("service").to_vec(),
+        node_ids: filters.values("node").to_vec(),
+        desired_states: filters.values("desired-state").iter().map(state).collect::<Result<_>>()?,
+        up_to_date: filters.values("_up-to-date").iter().any(|value| value == "true"),
     })
 }
 
 async fn find(api: &Api, reference: &str) -> Result<Task> {
     let request = GetTaskRequest { task: reference.to_owned() };
-    let mut task = ask!(api, get_task, request)?.task.unwrap_or_default();
+    let mut task = call!(api, get_task, request)?.task.unwrap_or_default();
     if api.is_restricted() {
         redact_task(&mut task);
     }
@@ -72,8 +74,8 @@ async fn find(api: &Api, reference: &str) -> Result<Task> {
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>> {
-    let (task, networks) = try_join(find(&api, &id), networks(&api)).await?;
-    Ok(Json(shown(&task, &networks)))
+    let (task, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
+    Ok(Json(to_json(&task, &networks)))
 }
 
 async fn read_logs(
@@ -82,9 +84,9 @@ async fn read_logs(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Response> {
-    let wanted = Wanted::read(&query)?;
+    let params = LogQuery::parse(&query)?;
     let task = find(&api, &id).await?;
-    let has_terminal = task.container().is_some_and(|container| container.tty);
+    let has_tty = task.container().is_some_and(|container| container.tty);
     let selector = LogSelector { task_ids: vec![task.id], ..LogSelector::default() };
-    logs::of_tasks(&api, selector, wanted, logs::Form::new(has_terminal, version)).await
+    logs::task_logs(&api, selector, params, logs::LogFormat::new(has_tty, version)).await
 }

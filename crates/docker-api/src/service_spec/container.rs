@@ -12,10 +12,10 @@ use swarm_api::{
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-use super::{mount, own};
+use super::{extensions, mount};
 
 pub(super) fn container(mut spec: Fields) -> Result<ContainerSpec> {
-    let isolation = spec.text("Isolation")?;
+    let isolation = spec.string("Isolation")?;
     if !matches!(isolation.as_str(), "" | "default") {
         return Err(Error::invalid(format!(
             "invalid isolation \"{isolation}\": only default is supported on Linux"
@@ -23,52 +23,59 @@ pub(super) fn container(mut spec: Fields) -> Result<ContainerSpec> {
     }
     let init = spec.has("Init");
     Ok(ContainerSpec {
-        image: spec.text("Image")?,
+        image: spec.string("Image")?,
         labels: spec.map("Labels")?,
-        command: spec.texts("Command")?,
-        args: spec.texts("Args")?,
-        hostname: spec.text("Hostname")?,
-        env: spec.texts("Env")?,
-        dir: spec.text("Dir")?,
-        user: spec.text("User")?,
-        groups: spec.texts("Groups")?,
-        privileges: spec.maybe("Privileges")?.map(privileges).transpose()?,
+        command: spec.strings("Command")?,
+        args: spec.strings("Args")?,
+        hostname: spec.string("Hostname")?,
+        env: spec.strings("Env")?,
+        dir: spec.string("Dir")?,
+        user: spec.string("User")?,
+        groups: spec.strings("Groups")?,
+        privileges: spec.optional_object("Privileges")?.map(privileges).transpose()?,
         init: init.then(|| spec.flag("Init")).transpose()?,
-        stop_signal: spec.text("StopSignal")?,
+        stop_signal: spec.string("StopSignal")?,
         tty: spec.flag("TTY")?,
         open_stdin: spec.flag("OpenStdin")?,
         read_only: spec.flag("ReadOnly")?,
-        mounts: each(&mut spec, "Mounts", mount::mount)?,
+        mounts: parse_list(&mut spec, "Mounts", mount::mount)?,
         stop_grace_period: spec.duration("StopGracePeriod")?.map(to_proto),
-        healthcheck: spec.maybe("Healthcheck")?.map(health).transpose()?,
-        hosts: spec.texts("Hosts")?,
-        dns: spec.maybe("DNSConfig")?.map(dns).transpose()?,
-        secrets: each(&mut spec, "Secrets", secret)?,
-        configs: each(&mut spec, "Configs", config)?,
+        healthcheck: spec.optional_object("Healthcheck")?.map(health).transpose()?,
+        hosts: spec.strings("Hosts")?,
+        dns: spec.optional_object("DNSConfig")?.map(dns).transpose()?,
+        secrets: parse_list(&mut spec, "Secrets", secret)?,
+        configs: parse_list(&mut spec, "Configs", config)?,
         sysctls: spec.map("Sysctls")?,
-        cap_add: spec.texts("CapabilityAdd")?,
-        cap_drop: spec.texts("CapabilityDrop")?,
-        ulimits: each(&mut spec, "Ulimits", ulimit)?,
+        cap_add: spec.strings("CapabilityAdd")?,
+        cap_drop: spec.strings("CapabilityDrop")?,
+        ulimits: parse_list(&mut spec, "Ulimits", ulimit)?,
         oom_score_adj: spec.number("OomScoreAdj")?.unwrap_or(0),
-        userns: own::userns(&mut spec)?.into(),
-        docker_socket: own::docker_socket(&mut spec)?.into(),
-        host_access: spec.maybe("HostAccess")?.map(own::host_access).transpose()?,
+        userns: extensions::userns(&mut spec)?.into(),
+        docker_socket: extensions::docker_socket(&mut spec)?.into(),
+        host_access: spec
+            .optional_object("HostAccess")?
+            .map(extensions::host_access)
+            .transpose()?,
     })
 }
 
-fn each<T>(of: &mut Fields, key: &str, read: impl Fn(Fields) -> Result<T>) -> Result<Vec<T>> {
-    of.objects(key)?.into_iter().map(read).collect()
+fn parse_list<T>(
+    parent: &mut Fields,
+    key: &str,
+    parse: impl Fn(Fields) -> Result<T>,
+) -> Result<Vec<T>> {
+    parent.objects(key)?.into_iter().map(parse).collect()
 }
 
 fn privileges(mut spec: Fields) -> Result<Privileges> {
-    spec.refuse("CredentialSpec")?;
+    spec.reject_if_set("CredentialSpec")?;
     let mut selinux = spec.object("SELinuxContext")?;
     let selinux_disabled = selinux.flag("Disable")?;
-    ["User", "Role", "Type", "Level"].iter().try_for_each(|key| selinux.refuse(key))?;
+    ["User", "Role", "Type", "Level"].iter().try_for_each(|key| selinux.reject_if_set(key))?;
     Ok(Privileges {
         no_new_privileges: spec.flag("NoNewPrivileges")?,
-        seccomp: spec.maybe("Seccomp")?.map(seccomp).transpose()?,
-        apparmor: spec.maybe("AppArmor")?.map(app_armor).transpose()?,
+        seccomp: spec.optional_object("Seccomp")?.map(seccomp).transpose()?,
+        apparmor: spec.optional_object("AppArmor")?.map(app_armor).transpose()?,
         selinux_disabled,
     })
 }
@@ -79,12 +86,14 @@ fn seccomp(mut options: Fields) -> Result<SeccompOptions> {
         ("unconfined", SeccompMode::Unconfined),
         ("custom", SeccompMode::Custom),
     ];
-    let mode = options.word("Mode", &modes)?.into();
-    let profile = options.text("Profile")?;
-    let invalid = |_| Error::invalid(format!("invalid {}: want base 64", options.name("Profile")));
+    let mode = options.one_of("Mode", &modes)?.into();
+    let profile = options.string("Profile")?;
+    let invalid =
+        |_| Error::invalid(format!("invalid {}: want base 64", options.field_path("Profile")));
     let profile = base64::engine::general_purpose::STANDARD.decode(profile).map_err(invalid)?;
-    let profile = String::from_utf8(profile)
-        .map_err(|_| Error::invalid(format!("invalid {}: want JSON", options.name("Profile"))))?;
+    let profile = String::from_utf8(profile).map_err(|_| {
+        Error::invalid(format!("invalid {}: want JSON", options.field_path("Profile")))
+    })?;
     Ok(SeccompOptions { mode, profile })
 }
 
@@ -95,8 +104,8 @@ fn app_armor(mut options: Fields) -> Result<AppArmorOptions> {
         ("disabled", AppArmorMode::Disabled),
         ("profile", AppArmorMode::Profile),
     ];
-    let mode = options.word("Mode", &modes)?.into();
-    Ok(AppArmorOptions { mode, profile: options.text("Profile")? })
+    let mode = options.one_of("Mode", &modes)?.into();
+    Ok(AppArmorOptions { mode, profile: options.string("Profile")? })
 }
 
 /// Docker takes a time of 0 for none given.
@@ -108,7 +117,7 @@ fn health(mut config: Fields) -> Result<HealthConfig> {
     let (interval, timeout) = (time("Interval")?, time("Timeout")?);
     let (start_period, start_interval) = (time("StartPeriod")?, time("StartInterval")?);
     Ok(HealthConfig {
-        test: config.texts("Test")?,
+        test: config.strings("Test")?,
         interval,
         timeout,
         start_period,
@@ -119,44 +128,44 @@ fn health(mut config: Fields) -> Result<HealthConfig> {
 
 fn dns(mut config: Fields) -> Result<DnsConfig> {
     Ok(DnsConfig {
-        nameservers: config.texts("Nameservers")?,
-        search: config.texts("Search")?,
-        options: config.texts("Options")?,
+        nameservers: config.strings("Nameservers")?,
+        search: config.strings("Search")?,
+        options: config.strings("Options")?,
     })
 }
 
 fn secret(mut reference: Fields) -> Result<SecretReference> {
     Ok(SecretReference {
-        secret_id: reference.text("SecretID")?,
-        secret_name: reference.text("SecretName")?,
-        file: reference.maybe("File")?.map(file).transpose()?,
+        secret_id: reference.string("SecretID")?,
+        secret_name: reference.string("SecretName")?,
+        file: reference.optional_object("File")?.map(file).transpose()?,
     })
 }
 
 fn config(mut reference: Fields) -> Result<ConfigReference> {
     // It is for credential specs, which only Windows has.
     if reference.has("Runtime") {
-        return Err(Error::not_built(&reference.name("Runtime")));
+        return Err(Error::unsupported(&reference.field_path("Runtime")));
     }
     Ok(ConfigReference {
-        config_id: reference.text("ConfigID")?,
-        config_name: reference.text("ConfigName")?,
-        file: reference.maybe("File")?.map(file).transpose()?,
+        config_id: reference.string("ConfigID")?,
+        config_name: reference.string("ConfigName")?,
+        file: reference.optional_object("File")?.map(file).transpose()?,
     })
 }
 
 fn file(mut target: Fields) -> Result<FileTarget> {
     Ok(FileTarget {
-        name: target.text("Name")?,
-        uid: target.text("UID")?,
-        gid: target.text("GID")?,
+        name: target.string("Name")?,
+        uid: target.string("UID")?,
+        gid: target.string("GID")?,
         mode: target.number("Mode")?.unwrap_or(0),
     })
 }
 
 fn ulimit(mut limit: Fields) -> Result<Ulimit> {
     Ok(Ulimit {
-        name: limit.text("Name")?,
+        name: limit.string("Name")?,
         soft: limit.number("Soft")?.unwrap_or(0),
         hard: limit.number("Hard")?.unwrap_or(0),
     })

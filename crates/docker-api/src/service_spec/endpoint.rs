@@ -5,15 +5,18 @@ use swarm_api::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
 use crate::error::Result;
 use crate::fields::Fields;
 
-use super::own;
+use super::extensions;
 
 pub(super) fn endpoint(mut spec: Fields) -> Result<EndpointSpec> {
     let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::Dnsrr)];
     let ports = spec.objects("Ports")?.into_iter().map(port).collect::<Result<_>>()?;
-    let mut read =
-        EndpointSpec { mode: spec.word("Mode", &modes)?.into(), ports, ..EndpointSpec::default() };
-    own::endpoint(&mut spec, &mut read)?;
-    Ok(read)
+    let mut endpoint = EndpointSpec {
+        mode: spec.one_of("Mode", &modes)?.into(),
+        ports,
+        ..EndpointSpec::default()
+    };
+    extensions::endpoint(&mut spec, &mut endpoint)?;
+    Ok(endpoint)
 }
 
 fn port(mut config: Fields) -> Result<PortConfig> {
@@ -24,15 +27,15 @@ fn port(mut config: Fields) -> Result<PortConfig> {
         ("host", (PublishMode::Host, false)),
         ("local", (PublishMode::Ingress, true)),
     ];
-    let (mode, local) = config.word("PublishMode", &modes)?;
+    let (mode, local) = config.one_of("PublishMode", &modes)?;
     Ok(PortConfig {
-        name: config.text("Name")?,
-        protocol: config.word("Protocol", &protocols)?.into(),
+        name: config.string("Name")?,
+        protocol: config.one_of("Protocol", &protocols)?.into(),
         target: config.number("TargetPort")?.unwrap_or(0),
         published: config.number("PublishedPort")?.unwrap_or(0),
         mode: mode.into(),
         local,
-        host_ip: config.text("HostIP")?,
-        proxy: config.word("Proxy", &[("", false), ("v2", true)])?,
+        host_ip: config.string("HostIP")?,
+        proxy: config.one_of("Proxy", &[("", false), ("v2", true)])?,
     })
 }

@@ -7,48 +7,48 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 pub fn mount(mut spec: Fields) -> Result<Mount> {
-    let kind = spec.text("Type")?;
+    let kind = spec.string("Type")?;
     let r#type = match kind.as_str() {
         "bind" => Type::Bind,
         "" | "volume" => Type::Volume,
         "tmpfs" => Type::Tmpfs,
         "image" | "cluster" | "npipe" => {
-            return Err(Error::not_built(&format!("a mount of type {kind}")));
+            return Err(Error::unsupported(&format!("a mount of type {kind}")));
         }
         _ => return Err(Error::invalid(format!("invalid MountType: \"{kind}\""))),
     };
     let mut mount = Mount {
         r#type: r#type.into(),
-        source: spec.text("Source")?,
-        target: spec.text("Target")?,
+        source: spec.string("Source")?,
+        target: spec.string("Target")?,
         read_only: spec.flag("ReadOnly")?,
         ..Mount::default()
     };
     // It says how far hosts with a virtual machine in between may lag; Docker on Linux does nothing about it either.
-    let consistencies = ["", "default", "consistent", "cached", "delegated"].map(|word| (word, ()));
-    spec.word("Consistency", &consistencies)?;
+    let consistencies = ["", "default", "consistent", "cached", "delegated"].map(|name| (name, ()));
+    spec.one_of("Consistency", &consistencies)?;
     bind(&mut spec.object("BindOptions")?, &mut mount)?;
     volume(&mut spec.object("VolumeOptions")?, &mut mount)?;
     tmpfs(&mut spec.object("TmpfsOptions")?, &mut mount)?;
-    spec.refuse("ImageOptions")?;
-    spec.refuse("ClusterOptions")?;
+    spec.reject_if_set("ImageOptions")?;
+    spec.reject_if_set("ClusterOptions")?;
     Ok(mount)
 }
 
 fn bind(options: &mut Fields, mount: &mut Mount) -> Result<()> {
-    mount.bind_propagation = options.text("Propagation")?;
+    mount.bind_propagation = options.string("Propagation")?;
     mount.bind_nonrecursive = options.flag("NonRecursive")?;
-    options.refuse("CreateMountpoint")?;
-    options.refuse("ReadOnlyNonRecursive")?;
-    options.refuse("ReadOnlyForceRecursive")
+    options.reject_if_set("CreateMountpoint")?;
+    options.reject_if_set("ReadOnlyNonRecursive")?;
+    options.reject_if_set("ReadOnlyForceRecursive")
 }
 
 fn volume(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.volume_nocopy = options.flag("NoCopy")?;
     mount.volume_labels = options.map("Labels")?;
-    options.refuse("Subpath")?;
+    options.reject_if_set("Subpath")?;
     let mut driver = options.object("DriverConfig")?;
-    mount.volume_driver = driver.text("Name")?;
+    mount.volume_driver = driver.string("Name")?;
     mount.volume_driver_opts = driver.map("Options")?;
     Ok(())
 }
@@ -57,6 +57,7 @@ fn tmpfs(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.tmpfs_size_bytes = options.number("SizeBytes")?.unwrap_or(0);
     mount.tmpfs_mode = options.number("Mode")?.unwrap_or(0);
     // Pairs, or single words.
-    mount.tmpfs_options = options.lists("Options")?.iter().map(|words| words.join("=")).collect();
+    mount.tmpfs_options =
+        options.string_lists("Options")?.iter().map(|parts| parts.join("=")).collect();
     Ok(())
 }

@@ -13,7 +13,7 @@ pub(super) fn restart(mut policy: Fields) -> Result<RestartPolicy> {
         ("none", RestartCondition::None),
     ];
     Ok(RestartPolicy {
-        condition: policy.word("Condition", &conditions)?.into(),
+        condition: policy.one_of("Condition", &conditions)?.into(),
         delay: policy.duration("Delay")?.map(to_proto),
         max_attempts: policy.number("MaxAttempts")?.unwrap_or(0),
         window: policy.duration("Window")?.map(to_proto),
@@ -32,10 +32,10 @@ pub(super) fn update(mut config: Fields) -> Result<UpdateConfig> {
     Ok(UpdateConfig {
         parallelism: config.number("Parallelism")?.unwrap_or(0),
         delay: config.duration("Delay")?.map(to_proto),
-        failure_action: config.word("FailureAction", &actions)?.into(),
+        failure_action: config.one_of("FailureAction", &actions)?.into(),
         // Docker takes none for its default.
         monitor: config.duration("Monitor")?.filter(|monitor| !monitor.is_zero()).map(to_proto),
         max_failure_ratio,
-        order: config.word("Order", &orders)?.into(),
+        order: config.one_of("Order", &orders)?.into(),
     })
 }

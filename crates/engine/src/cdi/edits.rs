@@ -10,20 +10,21 @@ use crate::plan::{Devices, Hook, Plan, PlanMount};
 use crate::spec::{Device, DeviceFile, Propagation};
 
 /// Programs that the engine runs while it makes a container. Others would have to run later.
-const HOOKS: [&str; 4] = ["prestart", "createRuntime", "createContainer", "startContainer"];
+const SUPPORTED_HOOKS: [&str; 4] =
+    ["prestart", "createRuntime", "createContainer", "startContainer"];
 
 /// The content of a file.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Description {
+pub(super) struct CdiSpec {
     cdi_version: String,
     /// `vendor.com/class`
     kind: String,
     #[serde(default)]
-    devices: Vec<Described>,
+    devices: Vec<CdiDevice>,
     /// For whoever uses any of the devices.
     #[serde(default)]
-    container_edits: Asked,
+    container_edits: ContainerEdits,
     /// Notes, which change nothing.
     #[serde(default, rename = "annotations")]
     _annotations: Value,
@@ -31,21 +32,21 @@ pub(super) struct Description {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Described {
+struct CdiDevice {
     name: String,
     #[serde(default)]
-    container_edits: Asked,
+    container_edits: ContainerEdits,
     #[serde(default, rename = "annotations")]
     _annotations: Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Asked {
+pub(super) struct ContainerEdits {
     env: Vec<String>,
-    device_nodes: Vec<Node>,
+    device_nodes: Vec<DeviceNode>,
     mounts: Vec<Mount>,
-    hooks: Vec<AskedHook>,
+    hooks: Vec<CdiHook>,
     additional_gids: Vec<u32>,
     intel_rdt: Value,
     net_devices: Vec<Value>,
@@ -53,7 +54,7 @@ pub(super) struct Asked {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Node {
+struct DeviceNode {
     path: PathBuf,
     host_path: Option<PathBuf>,
     r#type: Option<String>,
@@ -78,7 +79,7 @@ struct Mount {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct AskedHook {
+struct CdiHook {
     hook_name: String,
     #[serde(flatten)]
     hook: Hook,
@@ -95,12 +96,12 @@ pub struct Edits {
     pub groups: Vec<u32>,
 }
 
-impl Description {
-    pub fn read(content: Value) -> Result<Self, String> {
-        let read: Self = serde_json::from_value(content).map_err(|error| error.to_string())?;
-        let version = &read.cdi_version;
+impl CdiSpec {
+    pub fn from_value(content: Value) -> Result<Self, String> {
+        let spec: Self = serde_json::from_value(content).map_err(|error| error.to_string())?;
+        let version = &spec.cdi_version;
         match version.trim_start_matches('v').split('.').next() {
-            Some("0" | "1") => Ok(read),
+            Some("0" | "1") => Ok(spec),
             _ => Err(format!("cdiVersion {version} is not supported: want 0.x or 1.x")),
         }
     }
@@ -110,37 +111,37 @@ impl Description {
         self.devices.iter().map(|device| format!("{}={}", self.kind, device.name))
     }
 
-    pub fn common(&self) -> &Asked {
+    pub fn common(&self) -> &ContainerEdits {
         &self.container_edits
     }
 
-    pub fn device(&self, at: usize) -> &Asked {
-        &self.devices[at].container_edits
+    pub fn device(&self, index: usize) -> &ContainerEdits {
+        &self.devices[index].container_edits
     }
 }
 
 impl Edits {
-    pub(super) fn add(&mut self, more: &Asked) -> Result<(), String> {
-        let not_built = |what: &str| Err(format!("{what} of CDI devices is not supported"));
-        if !more.intel_rdt.is_null() {
-            return not_built("intelRdt");
+    pub(super) fn add(&mut self, edits: &ContainerEdits) -> Result<(), String> {
+        let unsupported = |feature: &str| Err(format!("{feature} of CDI devices is not supported"));
+        if !edits.intel_rdt.is_null() {
+            return unsupported("intelRdt");
         }
-        if !more.net_devices.is_empty() {
-            return not_built("netDevices");
+        if !edits.net_devices.is_empty() {
+            return unsupported("netDevices");
         }
-        for AskedHook { hook_name, hook } in &more.hooks {
-            if !HOOKS.contains(&hook_name.as_str()) {
-                return not_built(&format!("the hook {hook_name}"));
+        for CdiHook { hook_name, hook } in &edits.hooks {
+            if !SUPPORTED_HOOKS.contains(&hook_name.as_str()) {
+                return unsupported(&format!("the hook {hook_name}"));
             }
             self.hooks.push((hook_name.clone(), hook.clone()));
         }
-        self.env.extend(more.env.iter().cloned());
-        self.groups.extend(more.additional_gids.iter().filter(|gid| **gid > 0));
-        for node in &more.device_nodes {
+        self.env.extend(edits.env.iter().cloned());
+        self.groups.extend(edits.additional_gids.iter().filter(|gid| **gid > 0));
+        for node in &edits.device_nodes {
             self.devices.push(node.device()?);
         }
-        for mount in &more.mounts {
-            self.mounts.push(mount.planned()?);
+        for mount in &edits.mounts {
+            self.mounts.push(mount.to_plan_mount()?);
         }
         Ok(())
     }
@@ -166,7 +167,7 @@ impl Edits {
     }
 }
 
-impl Node {
+impl DeviceNode {
     fn device(&self) -> Result<Device, String> {
         let path = self.path.display();
         if !self.path.starts_with("/dev") {
@@ -192,7 +193,7 @@ impl Node {
                 gid: self.gid,
             },
         };
-        match crate::profile::device::facts(&device) {
+        match crate::profile::device::resolve_node(&device) {
             Some(_) => Ok(device),
             None => Err(format!("{} is no device of this node", device.source.display())),
         }
@@ -200,14 +201,14 @@ impl Node {
 }
 
 impl Mount {
-    fn planned(&self) -> Result<PlanMount, String> {
+    fn to_plan_mount(&self) -> Result<PlanMount, String> {
         let (source, target) = (self.host_path.clone(), self.container_path.clone());
-        let refuse = |what: &str| {
+        let unsupported = |feature: &str| {
             let target = target.display();
-            Err(format!("{what} of the CDI mount {target} is not supported"))
+            Err(format!("{feature} of the CDI mount {target} is not supported"))
         };
         if !matches!(self.r#type.as_str(), "" | "bind" | "none") {
-            return refuse(&format!("the type {}", self.r#type));
+            return unsupported(&format!("the type {}", self.r#type));
         }
         let (mut flags, mut read_only, mut recursive) = (0, false, false);
         for option in &self.options {
@@ -218,7 +219,7 @@ impl Mount {
                 "nodev" => flags |= libc::MOUNT_ATTR_NODEV,
                 "noexec" => flags |= libc::MOUNT_ATTR_NOEXEC,
                 "rw" | "bind" | "private" | "rprivate" => {}
-                other => return refuse(&format!("the option {other}")),
+                other => return unsupported(&format!("the option {other}")),
             }
         }
         if !source.exists() {
@@ -245,17 +246,17 @@ mod tests {
 
     use super::*;
 
-    fn edits(asked: Value) -> Result<Edits, String> {
-        let file = Description::read(json!({
-            "cdiVersion": "1.0.0", "kind": "v.com/c", "containerEdits": asked,
+    fn edits(input: Value) -> Result<Edits, String> {
+        let file = CdiSpec::from_value(json!({
+            "cdiVersion": "1.0.0", "kind": "v.com/c", "containerEdits": input,
         }))?;
         let mut edits = Edits::default();
         edits.add(file.common()).map(|()| edits)
     }
 
     #[test]
-    fn files_of_devices_are_those_of_the_host_unless_the_description_says_otherwise() {
-        let made = edits(json!({
+    fn device_nodes_default_to_host_devices() {
+        let actual = edits(json!({
             "deviceNodes": [
                 {"path": "/dev/null"},
                 {"path": "/dev/x", "type": "c", "major": 9, "minor": 8, "permissions": "r"},
@@ -264,20 +265,20 @@ mod tests {
             "hooks": [{"hookName": "createContainer", "path": "/h", "args": ["h", "x"]}],
             "additionalGids": [0, 44],
         }));
-        let made = made.unwrap();
-        assert_eq!((made.devices[0].access.as_str(), made.groups), ("rwm", vec![44]));
-        assert_eq!((made.devices[1].file.major, &*made.devices[1].access), (Some(9), "r"));
+        let actual = actual.unwrap();
+        assert_eq!((actual.devices[0].access.as_str(), actual.groups), ("rwm", vec![44]));
+        assert_eq!((actual.devices[1].file.major, &*actual.devices[1].access), (Some(9), "r"));
         let flags = libc::MOUNT_ATTR_NOSUID;
-        let PlanMount::Bind { read_only: true, flags: set, .. } = &made.mounts[0] else {
-            panic!("{:?}", made.mounts)
+        let PlanMount::Bind { read_only: true, flags: set, .. } = &actual.mounts[0] else {
+            panic!("{:?}", actual.mounts)
         };
         assert_eq!(*set, flags);
-        assert_eq!(serde_json::to_value(&made.hooks[0].1).unwrap()["args"], json!(["h", "x"]));
+        assert_eq!(serde_json::to_value(&actual.hooks[0].1).unwrap()["args"], json!(["h", "x"]));
     }
 
     #[test]
-    fn what_is_not_built_is_refused_by_name() {
-        for (asked, said) in [
+    fn rejects_unsupported_fields_by_name() {
+        for (input, expected) in [
             (json!({"hooks": [{"hookName": "poststop", "path": "/h"}]}), "poststop"),
             (json!({"netDevices": [{"name": "eth1"}]}), "netDevices"),
             (json!({"intelRdt": {"closID": "x"}}), "intelRdt"),
@@ -289,10 +290,10 @@ mod tests {
                 "type nfs",
             ),
         ] {
-            let error = edits(asked).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            let error = edits(input).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
         let newer = json!({"cdiVersion": "2.0.0", "kind": "v.com/c"});
-        assert!(Description::read(newer).unwrap_err().contains("2.0.0"));
+        assert!(CdiSpec::from_value(newer).unwrap_err().contains("2.0.0"));
     }
 }

@@ -4,43 +4,45 @@ use granit_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Number, Value};
 
 /// Deeper nesting is a mistake: a description has six levels.
-const DEPTH_MAX: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// A list or map whose end has not come yet.
-enum Open {
+enum Collection {
     List(Vec<Value>),
     Map(Map<String, Value>, Option<String>),
 }
 
 pub fn parse(text: &str) -> Result<Value, String> {
-    let (mut open, mut root): (Vec<Open>, _) = (Vec::new(), None);
+    let (mut stack, mut root): (Vec<Collection>, _) = (Vec::new(), None);
     for event in Parser::new_from_str(text) {
         let (event, _) = event.map_err(|error| format!("invalid YAML: {}", error.info()))?;
         let value = match event {
             Event::SequenceStart { .. } => {
-                open.push(Open::List(Vec::new()));
+                stack.push(Collection::List(Vec::new()));
                 None
             }
             Event::MappingStart { .. } => {
-                open.push(Open::Map(Map::new(), None));
+                stack.push(Collection::Map(Map::new(), None));
                 None
             }
-            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => open.pop().map(|it| match it {
-                Open::List(items) => Value::Array(items),
-                Open::Map(entries, _) => Value::Object(entries),
-            }),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                stack.pop().map(|collection| match collection {
+                    Collection::List(items) => Value::Array(items),
+                    Collection::Map(entries, _) => Value::Object(entries),
+                })
+            }
             Event::Scalar { value, style, .. } => {
                 Some(scalar(&value, matches!(style, ScalarStyle::Plain { .. })))
             }
             Event::Alias { .. } => return Err("aliases are not supported".to_owned()),
             _ => None,
         };
-        if open.len() > DEPTH_MAX {
-            return Err(format!("nested deeper than {DEPTH_MAX} levels"));
+        if stack.len() > MAX_DEPTH {
+            return Err(format!("nested deeper than {MAX_DEPTH} levels"));
         }
-        match (value, open.last_mut()) {
+        match (value, stack.last_mut()) {
             (None, _) => {}
-            (Some(value), Some(open)) => open.put(value)?,
+            (Some(value), Some(parent)) => parent.push(value)?,
             (Some(_), None) if root.is_some() => return Err("more than one document".to_owned()),
             (value, None) => root = value,
         }
@@ -48,8 +50,8 @@ pub fn parse(text: &str) -> Result<Value, String> {
     Ok(root.unwrap_or_default())
 }
 
-impl Open {
-    fn put(&mut self, value: Value) -> Result<(), String> {
+impl Collection {
+    fn push(&mut self, value: Value) -> Result<(), String> {
         match self {
             Self::List(items) => items.push(value),
             Self::Map(entries, key) => match (key.take(), value) {
@@ -84,13 +86,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_is_read_as_json() {
+    fn parses_yaml_as_json() {
         let text = "a: [1, \"1\", 0666, x]\nb:\n  - c: true\n    d: ''\n  - ~\n";
-        let wanted = json!({"a": [1, "1", 438, "x"], "b": [{"c": true, "d": ""}, null]});
-        assert_eq!(parse(text).unwrap(), wanted);
+        let expected = json!({"a": [1, "1", 438, "x"], "b": [{"c": true, "d": ""}, null]});
+        assert_eq!(parse(text).unwrap(), expected);
         assert_eq!(parse("").unwrap(), Value::Null);
-        for wrong in ["a: &x 1\nb: *x", "a: 1\n---\nb: 2", "a: [", "1: 2"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["a: &x 1\nb: *x", "a: 1\n---\nb: 2", "a: [", "1: 2"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
         assert!(parse(&"[".repeat(100)).is_err());
     }

@@ -26,7 +26,7 @@ struct Instruction {
 /// The register that points to the kernel's description of the access, which has three numbers.
 const CONTEXT: u8 = 1;
 /// The register with the result.
-const ANSWER: u8 = 0;
+const RESULT: u8 = 0;
 const ACCESS: u8 = 2;
 const KIND: u8 = 3;
 const MAJOR: u8 = 4;
@@ -39,15 +39,15 @@ const MOVE: u8 = 0xbc;
 const SET: u8 = 0xb4;
 const AND: u8 = 0x54;
 const SHIFT_RIGHT: u8 = 0x74;
-const JUMP_UNLESS_EQUAL: u8 = 0x55;
+const JNE: u8 = 0x55;
 const EXIT: u8 = 0x95;
 
-const PROGRAM_LOAD: libc::c_long = 5;
-const PROGRAM_ATTACH: libc::c_long = 8;
-const PROGRAM_OF_DEVICES: u32 = 15;
-const ATTACH_TO_DEVICES: u32 = 6;
+const BPF_PROG_LOAD: libc::c_long = 5;
+const BPF_PROG_ATTACH: libc::c_long = 8;
+const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
+const BPF_CGROUP_DEVICE: u32 = 6;
 /// The programs of the groups above are run as well.
-const ALLOW_MULTIPLE: u32 = 2;
+const BPF_F_ALLOW_MULTI: u32 = 2;
 
 /// The kernel requires a licence. Only programs that call certain kernel functions need the GPL.
 const LICENSE: &std::ffi::CStr = c"MIT";
@@ -56,42 +56,42 @@ const LICENSE: &std::ffi::CStr = c"MIT";
 pub fn restrict(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     // Before Linux 5.11, BPF programs count as locked memory. The limit ends with this process, which is short-lived.
     let _ = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
-    let program = load(&assemble(allowed))?;
+    let prog_fd = load(&assemble(allowed))?;
     let group = File::open(group)?;
-    let attributes = Attach {
-        target: descriptor(&group),
-        program: descriptor(&program),
-        kind: ATTACH_TO_DEVICES,
-        flags: ALLOW_MULTIPLE,
+    let attributes = AttachAttr {
+        target: raw_fd(&group),
+        prog_fd: raw_fd(&prog_fd),
+        kind: BPF_CGROUP_DEVICE,
+        flags: BPF_F_ALLOW_MULTI,
     };
-    bpf(PROGRAM_ATTACH, &attributes).map(drop)
+    bpf(BPF_PROG_ATTACH, &attributes).map(drop)
 }
 
 /// Restricts the processes of this version 1 group to these devices.
-pub fn restrict_by_text(group: &Path, allowed: &[Rule]) -> io::Result<()> {
+pub fn restrict_v1(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     fs::write(group.join("devices.deny"), "a")?;
-    allowed.iter().try_for_each(|rule| fs::write(group.join("devices.allow"), text(rule)))
+    allowed.iter().try_for_each(|rule| fs::write(group.join("devices.allow"), format_rule(rule)))
 }
 
-fn text(rule: &Rule) -> String {
+fn format_rule(rule: &Rule) -> String {
     let number = |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
     format!("{} {}:{} {}", rule.kind, number(rule.major), number(rule.minor), rule.access)
 }
 
 fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
-    let mut program = vec![
+    let mut insns = vec![
         load_field(ACCESS, 0),
-        two(MOVE, KIND, ACCESS),
-        one(AND, KIND, 0xffff),
-        one(SHIFT_RIGHT, ACCESS, 16),
+        op_reg(MOVE, KIND, ACCESS),
+        op_imm(AND, KIND, 0xffff),
+        op_imm(SHIFT_RIGHT, ACCESS, 16),
         load_field(MAJOR, 4),
         load_field(MINOR, 8),
     ];
     for rule in allowed {
-        program.extend(allow(rule));
+        insns.extend(allow(rule));
     }
-    program.extend([one(SET, ANSWER, 0), one(EXIT, 0, 0)]);
-    program
+    insns.extend([op_imm(SET, RESULT, 0), op_imm(EXIT, 0, 0)]);
+    insns
 }
 
 /// Ends with yes if the rule holds, else goes on behind it.
@@ -104,42 +104,42 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     };
     let access: u32 = rule.access.chars().map(bit).fold(0, |all, bit| all | bit);
     let mut block = vec![
-        one(JUMP_UNLESS_EQUAL, KIND, kind),
-        two(MOVE, SCRATCH, ACCESS),
-        one(AND, SCRATCH, !access),
-        one(JUMP_UNLESS_EQUAL, SCRATCH, 0),
+        op_imm(JNE, KIND, kind),
+        op_reg(MOVE, SCRATCH, ACCESS),
+        op_imm(AND, SCRATCH, !access),
+        op_imm(JNE, SCRATCH, 0),
     ];
-    block.extend(rule.major.map(|major| one(JUMP_UNLESS_EQUAL, MAJOR, major)));
-    block.extend(rule.minor.map(|minor| one(JUMP_UNLESS_EQUAL, MINOR, minor)));
-    block.extend([one(SET, ANSWER, 1), one(EXIT, 0, 0)]);
-    let mut behind = i16::try_from(block.len()).unwrap_or(i16::MAX);
+    block.extend(rule.major.map(|major| op_imm(JNE, MAJOR, major)));
+    block.extend(rule.minor.map(|minor| op_imm(JNE, MINOR, minor)));
+    block.extend([op_imm(SET, RESULT, 1), op_imm(EXIT, 0, 0)]);
+    let mut remaining = i16::try_from(block.len()).unwrap_or(i16::MAX);
     for instruction in &mut block {
-        behind -= 1;
-        if instruction.code == JUMP_UNLESS_EQUAL {
-            instruction.offset = behind;
+        remaining -= 1;
+        if instruction.code == JNE {
+            instruction.offset = remaining;
         }
     }
     block
 }
 
-const fn one(code: u8, register: u8, immediate: u32) -> Instruction {
+const fn op_imm(code: u8, register: u8, immediate: u32) -> Instruction {
     Instruction { code, registers: register, offset: 0, immediate }
 }
 
-const fn two(code: u8, to: u8, from: u8) -> Instruction {
-    Instruction { code, registers: to | from << 4, offset: 0, immediate: 0 }
+const fn op_reg(code: u8, dst: u8, src: u8) -> Instruction {
+    Instruction { code, registers: dst | src << 4, offset: 0, immediate: 0 }
 }
 
-const fn load_field(to: u8, offset: i16) -> Instruction {
-    Instruction { code: LOAD, registers: to | CONTEXT << 4, offset, immediate: 0 }
+const fn load_field(dst: u8, offset: i16) -> Instruction {
+    Instruction { code: LOAD, registers: dst | CONTEXT << 4, offset, immediate: 0 }
 }
 
 /// `union bpf_attr` as it is for loading.
 #[repr(C)]
-struct Load {
+struct LoadAttr {
     kind: u32,
     count: u32,
-    program: u64,
+    insns: u64,
     license: u64,
     log_level: u32,
     log_size: u32,
@@ -150,18 +150,18 @@ struct Load {
 
 /// `union bpf_attr` as it is for attaching.
 #[repr(C)]
-struct Attach {
+struct AttachAttr {
     target: u32,
-    program: u32,
+    prog_fd: u32,
     kind: u32,
     flags: u32,
 }
 
-fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
-    let attributes = Load {
-        kind: PROGRAM_OF_DEVICES,
-        count: u32::try_from(program.len()).map_err(io::Error::other)?,
-        program: program.as_ptr() as u64,
+fn load(insns: &[Instruction]) -> io::Result<OwnedFd> {
+    let attributes = LoadAttr {
+        kind: BPF_PROG_TYPE_CGROUP_DEVICE,
+        count: u32::try_from(insns.len()).map_err(io::Error::other)?,
+        insns: insns.as_ptr() as u64,
         license: LICENSE.as_ptr() as u64,
         log_level: 0,
         log_size: 0,
@@ -169,7 +169,7 @@ fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
         kernel_version: 0,
         flags: 0,
     };
-    let raw = bpf(PROGRAM_LOAD, &attributes)?;
+    let raw = bpf(BPF_PROG_LOAD, &attributes)?;
     // SAFETY: raw is a fresh descriptor nobody else owns.
     Ok(unsafe { OwnedFd::from_raw_fd(raw) })
 }
@@ -185,7 +185,7 @@ fn bpf<T>(command: libc::c_long, attributes: &T) -> io::Result<i32> {
 }
 
 /// As the kernel wants it; an open descriptor is never negative.
-fn descriptor(file: &impl AsRawFd) -> u32 {
+fn raw_fd(file: &impl AsRawFd) -> u32 {
     file.as_raw_fd().unsigned_abs()
 }
 
@@ -196,29 +196,29 @@ mod tests {
 
     const BLOCK: u32 = 1;
     const CHARACTER: u32 = 2;
-    const MAKE: u32 = 1;
+    const MKNOD: u32 = 1;
     const READ: u32 = 2;
     const WRITE: u32 = 4;
 
     /// Runs the program as the kernel would.
-    fn says_yes(program: &[Instruction], kind: u32, access: u32, device: (u32, u32)) -> bool {
+    fn is_allowed(insns: &[Instruction], kind: u32, access: u32, device: (u32, u32)) -> bool {
         let fields = [access << 16 | kind, device.0, device.1];
         let mut registers = [0_u32; 11];
         let mut next = 0;
         loop {
-            let Instruction { code, registers: pair, offset, immediate } = program[next];
-            let (to, from) = (usize::from(pair & 15), usize::from(pair >> 4));
+            let Instruction { code, registers: pair, offset, immediate } = insns[next];
+            let (dst, src) = (usize::from(pair & 15), usize::from(pair >> 4));
             next += 1;
             match code {
-                LOAD => registers[to] = fields[usize::try_from(offset).unwrap() / 4],
-                MOVE => registers[to] = registers[from],
-                SET => registers[to] = immediate,
-                AND => registers[to] &= immediate,
-                SHIFT_RIGHT => registers[to] >>= immediate,
-                JUMP_UNLESS_EQUAL if registers[to] != immediate => {
+                LOAD => registers[dst] = fields[usize::try_from(offset).unwrap() / 4],
+                MOVE => registers[dst] = registers[src],
+                SET => registers[dst] = immediate,
+                AND => registers[dst] &= immediate,
+                SHIFT_RIGHT => registers[dst] >>= immediate,
+                JNE if registers[dst] != immediate => {
                     next += usize::try_from(offset).unwrap();
                 }
-                JUMP_UNLESS_EQUAL => {}
+                JNE => {}
                 EXIT => return registers[0] == 1,
                 _ => panic!("{code:#x} is no instruction"),
             }
@@ -226,33 +226,33 @@ mod tests {
     }
 
     #[test]
-    fn harmless_devices_are_used_and_any_node_is_made() {
-        let program = assemble(ALLOWED);
-        assert!(says_yes(&program, CHARACTER, READ | WRITE, (1, 3)));
-        assert!(says_yes(&program, CHARACTER, READ, (136, 7)));
-        assert!(says_yes(&program, CHARACTER, MAKE, (10, 200)));
-        assert!(says_yes(&program, BLOCK, MAKE, (8, 0)));
+    fn allows_safe_devices_and_mknod() {
+        let insns = assemble(ALLOWED);
+        assert!(is_allowed(&insns, CHARACTER, READ | WRITE, (1, 3)));
+        assert!(is_allowed(&insns, CHARACTER, READ, (136, 7)));
+        assert!(is_allowed(&insns, CHARACTER, MKNOD, (10, 200)));
+        assert!(is_allowed(&insns, BLOCK, MKNOD, (8, 0)));
     }
 
     #[test]
-    fn disks_memory_and_kernel_messages_are_not_used() {
-        let program = assemble(ALLOWED);
-        assert!(!says_yes(&program, BLOCK, READ, (8, 0)));
-        assert!(!says_yes(&program, BLOCK, READ | MAKE, (8, 0)));
-        assert!(!says_yes(&program, BLOCK, READ, (1, 3)));
-        assert!(!says_yes(&program, CHARACTER, READ, (1, 1)));
-        assert!(!says_yes(&program, CHARACTER, WRITE, (1, 11)));
+    fn denies_disks_memory_and_kernel_log() {
+        let insns = assemble(ALLOWED);
+        assert!(!is_allowed(&insns, BLOCK, READ, (8, 0)));
+        assert!(!is_allowed(&insns, BLOCK, READ | MKNOD, (8, 0)));
+        assert!(!is_allowed(&insns, BLOCK, READ, (1, 3)));
+        assert!(!is_allowed(&insns, CHARACTER, READ, (1, 1)));
+        assert!(!is_allowed(&insns, CHARACTER, WRITE, (1, 11)));
     }
 
     #[test]
-    fn version_1_is_told_the_same_in_words() {
-        let words: Vec<String> = ALLOWED.iter().map(text).collect();
-        assert_eq!(words[..3], ["c *:* m", "b *:* m", "c 1:3 rwm"]);
-        assert!(words.contains(&"c 136:* rwm".to_owned()));
+    fn formats_v1_rules() {
+        let rules: Vec<String> = ALLOWED.iter().map(format_rule).collect();
+        assert_eq!(rules[..3], ["c *:* m", "b *:* m", "c 1:3 rwm"]);
+        assert!(rules.contains(&"c 136:* rwm".to_owned()));
     }
 
     #[test]
-    fn the_kernel_takes_the_program() {
+    fn kernel_accepts_filter() {
         match load(&assemble(ALLOWED)) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{counts_processes, counts_swap};
+use super::{supports_pids_limit, supports_swap_limit};
 use crate::plan::Plan;
 use crate::profile;
 use crate::spec::Resources;
@@ -10,14 +10,14 @@ use crate::spec::Resources;
 /// Length of a CPU scheduling period in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 /// The kernel refuses smaller quotas. In microseconds.
-const CPU_QUOTA_MIN: u64 = 1_000;
+const MIN_CPU_QUOTA: u64 = 1_000;
 
 /// The limits of a plan.
 pub fn resources(plan: &Plan) -> Value {
     let limits = &plan.resources;
     let mut value = json!({ "devices": devices() });
     // A limit that the user asked for is always set, so that its failure is reported.
-    if limits.pids.is_some() || counts_processes(&plan.cgroup) {
+    if limits.pids.is_some() || supports_pids_limit(&plan.cgroup) {
         value["pids"] = json!({ "limit": limits.pids.unwrap_or(profile::PIDS_LIMIT) });
     }
     if let Some(memory) = memory(limits, &plan.cgroup) {
@@ -26,7 +26,7 @@ pub fn resources(plan: &Plan) -> Value {
     let mut cpu = serde_json::Map::new();
     if let Some(nanos) = limits.nano_cpus {
         let quota = u128::from(nanos) * u128::from(CPU_PERIOD) / 1_000_000_000;
-        let quota = u64::try_from(quota).unwrap_or(u64::MAX).max(CPU_QUOTA_MIN);
+        let quota = u64::try_from(quota).unwrap_or(u64::MAX).max(MIN_CPU_QUOTA);
         cpu.insert("quota".to_owned(), json!(quota));
         cpu.insert("period".to_owned(), json!(CPU_PERIOD));
     }
@@ -36,8 +36,8 @@ pub fn resources(plan: &Plan) -> Value {
     if let Some(cpus) = &limits.cpuset_cpus {
         cpu.insert("cpus".to_owned(), json!(cpus));
     }
-    if let Some(memories) = &limits.cpuset_mems {
-        cpu.insert("mems".to_owned(), json!(memories));
+    if let Some(mems) = &limits.cpuset_mems {
+        cpu.insert("mems".to_owned(), json!(mems));
     }
     if let Some(quota) = limits.cpu_quota {
         cpu.insert("quota".to_owned(), json!(quota));
@@ -64,7 +64,7 @@ fn memory(limits: &Resources, cgroup: &str) -> Option<Value> {
     let mut memory = serde_json::Map::new();
     if let Some(limit) = limits.memory {
         memory.insert("limit".to_owned(), json!(limit));
-        if counts_swap(cgroup) {
+        if supports_swap_limit(cgroup) {
             let swap = limits.memory_swap.unwrap_or(i64::try_from(limit * 2).unwrap_or(-1));
             memory.insert("swap".to_owned(), json!(swap));
         }
@@ -72,7 +72,7 @@ fn memory(limits: &Resources, cgroup: &str) -> Option<Value> {
     if let Some(reservation) = limits.memory_reservation {
         memory.insert("reservation".to_owned(), json!(reservation));
     }
-    if let Some(swappiness) = limits.swappiness.filter(|_| super::knows_swappiness()) {
+    if let Some(swappiness) = limits.swappiness.filter(|_| super::supports_swappiness()) {
         memory.insert("swappiness".to_owned(), json!(swappiness));
     }
     (!memory.is_empty()).then_some(Value::Object(memory))
@@ -80,10 +80,10 @@ fn memory(limits: &Resources, cgroup: &str) -> Option<Value> {
 
 /// The rules for devices of cgroup version 1. On version 2 they become a program, see `cgroup::device`.
 fn devices() -> Value {
-    let refused = json!({ "allow": false, "access": "rwm" });
+    let deny_all = json!({ "allow": false, "access": "rwm" });
     let allowed = profile::device::ALLOWED.iter().map(|rule| {
         json!({ "allow": true, "type": rule.kind, "major": rule.major, "minor": rule.minor,
                 "access": rule.access })
     });
-    std::iter::once(refused).chain(allowed).collect()
+    std::iter::once(deny_all).chain(allowed).collect()
 }

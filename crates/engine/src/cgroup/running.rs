@@ -12,7 +12,7 @@ use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::LinuxResources;
 
 use super::limits::resources;
-use super::{ROOT, restrict_devices, unified};
+use super::{ROOT, is_unified, restrict_devices};
 use crate::plan::Plan;
 use crate::profile::device::rules;
 
@@ -31,16 +31,16 @@ pub fn attach(plan: &Plan, pid: i32) -> io::Result<()> {
     // libcgroups takes the `Pid` of another version of nix, which is only available through this type.
     let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
     manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
-    limit(plan)?;
+    apply_limits(plan)?;
     // On version 1, the device rules are part of the limits.
-    if unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
+    if is_unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
 }
 
 /// Gives a running container the limits of its plan.
-pub fn limit(plan: &Plan) -> io::Result<()> {
+pub fn apply_limits(plan: &Plan) -> io::Result<()> {
     let mut resources = resources(plan);
-    if let Some(all) = resources.as_object_mut().filter(|_| unified()) {
-        all.remove("devices");
+    if let Some(fields) = resources.as_object_mut().filter(|_| is_unified()) {
+        fields.remove("devices");
     }
     let resources: LinuxResources = serde_json::from_value(resources)?;
     let options = ControllerOpt {
@@ -51,7 +51,7 @@ pub fn limit(plan: &Plan) -> io::Result<()> {
     };
     manager(&plan.cgroup)?.apply(&options).map_err(io::Error::other)?;
     // Version 1 has set devices anew with the other limits. On version 2 they are a program, which is there already.
-    if unified() { Ok(()) } else { restrict_devices(&plan.cgroup, &rules(&plan.devices)) }
+    if is_unified() { Ok(()) } else { restrict_devices(&plan.cgroup, &rules(&plan.devices)) }
 }
 
 /// Suspends all processes of a container, or lets them go on.
@@ -63,7 +63,7 @@ pub fn freeze(cgroup: &str, is_frozen: bool) -> io::Result<()> {
 /// Whether the processes of a container are suspended.
 pub fn is_frozen(cgroup: &str) -> bool {
     let relative = cgroup.trim_start_matches('/');
-    if unified() {
+    if is_unified() {
         let state = fs::read_to_string(Path::new(ROOT).join(relative).join("cgroup.freeze"));
         return state.is_ok_and(|state| state.trim() == "1");
     }

@@ -9,11 +9,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The controllers that limits of containers need.
-const WANTED: &[&str] = &["cpu", "cpuset", "io", "memory", "pids"];
+const REQUIRED_CONTROLLERS: &[&str] = &["cpu", "cpuset", "io", "memory", "pids"];
 /// The name of the new group for the daemon. No container has this name.
-const LEAF: &str = "daemon";
+const DAEMON_LEAF: &str = "daemon";
 /// Attempts to move all processes of a group, because they may start others meanwhile.
-const ROUNDS: usize = 100;
+const MAX_MOVE_ATTEMPTS: usize = 100;
 
 /// Why containers cannot have groups below a parent.
 #[derive(Debug, thiserror::Error)]
@@ -31,33 +31,35 @@ pub enum SubtreeError {
 
 /// Creates the group `parent` below the mount point `root`, and enables the available controllers in all groups on the way. `own`
 /// is the caller's group.
-pub fn prepare(root: &Path, own: &str, parent: &str) -> Result<(), SubtreeError> {
-    let own = root.join(own.trim_start_matches('/'));
+pub fn prepare(root: &Path, current: &str, parent: &str) -> Result<(), SubtreeError> {
+    let current = root.join(current.trim_start_matches('/'));
     let mut group = root.to_owned();
-    enable_controllers(&group, &own)?;
+    enable_controllers(&group, &current)?;
     for part in parent.split('/').filter(|part| !part.is_empty()) {
         group.push(part);
         match fs::create_dir(&group) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(problem(&group)(error));
+                return Err(io_error(&group)(error));
             }
-            _ => enable_controllers(&group, &own)?,
+            _ => enable_controllers(&group, &current)?,
         }
     }
     Ok(())
 }
 
-fn enable_controllers(group: &Path, own: &Path) -> Result<(), SubtreeError> {
-    let there = words(&group.join("cgroup.controllers")).map_err(problem(group))?;
+fn enable_controllers(group: &Path, current: &Path) -> Result<(), SubtreeError> {
+    let available = read_fields(&group.join("cgroup.controllers")).map_err(io_error(group))?;
     let control = group.join("cgroup.subtree_control");
-    let on = words(&control).map_err(problem(group))?;
-    let is_in = |list: &[String], name: &str| list.iter().any(|word| word == name);
-    let missing: Vec<&&str> =
-        WANTED.iter().filter(|name| is_in(&there, name) && !is_in(&on, name)).collect();
+    let enabled = read_fields(&control).map_err(io_error(group))?;
+    let contains = |list: &[String], name: &str| list.iter().any(|item| item == name);
+    let missing: Vec<&&str> = REQUIRED_CONTROLLERS
+        .iter()
+        .filter(|name| contains(&available, name) && !contains(&enabled, name))
+        .collect();
     if missing.is_empty() {
         return Ok(());
     }
-    vacate(group, own)?;
+    move_to_leaf(group, current)?;
     for name in missing {
         // Each controller is enabled separately, because one of them may be in use elsewhere. Containers that need a missing one
         // are refused later.
@@ -72,23 +74,23 @@ fn enable_controllers(group: &Path, own: &Path) -> Result<(), SubtreeError> {
 }
 
 /// Moves all processes out of a group, so that it can enable controllers.
-fn vacate(group: &Path, own: &Path) -> Result<(), SubtreeError> {
+fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
     // The root of the hierarchy has no type and may hold processes.
     if !group.join("cgroup.type").exists() {
         return Ok(());
     }
     let procs = group.join("cgroup.procs");
-    let leaf = group.join(LEAF);
-    for _ in 0..ROUNDS {
-        let processes = words(&procs).map_err(problem(group))?;
+    let leaf = group.join(DAEMON_LEAF);
+    for _ in 0..MAX_MOVE_ATTEMPTS {
+        let processes = read_fields(&procs).map_err(io_error(group))?;
         let Some(first) = processes.first() else { return Ok(()) };
         // 0 stands for a process outside this process's pid namespace.
-        if group != own || processes.iter().any(|process| process == "0") {
+        if group != current || processes.iter().any(|process| process == "0") {
             return Err(occupied(group, first));
         }
         match fs::create_dir(&leaf) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(problem(&leaf)(error));
+                return Err(io_error(&leaf)(error));
             }
             _ => {}
         }
@@ -96,7 +98,7 @@ fn vacate(group: &Path, own: &Path) -> Result<(), SubtreeError> {
             match fs::write(leaf.join("cgroup.procs"), &process) {
                 // The process has ended.
                 Err(error) if error.raw_os_error() == Some(libc::ESRCH) => {}
-                other => other.map_err(problem(&leaf))?,
+                other => other.map_err(io_error(&leaf))?,
             }
         }
     }
@@ -104,19 +106,19 @@ fn vacate(group: &Path, own: &Path) -> Result<(), SubtreeError> {
 }
 
 fn occupied(group: &Path, process: &str) -> SubtreeError {
-    SubtreeError::Occupied { group: shown(group), process: process.to_owned() }
+    SubtreeError::Occupied { group: display_path(group), process: process.to_owned() }
 }
 
-fn problem(group: &Path) -> impl FnOnce(io::Error) -> SubtreeError {
-    let group = shown(group);
+fn io_error(group: &Path) -> impl FnOnce(io::Error) -> SubtreeError {
+    let group = display_path(group);
     move |source| SubtreeError::Io { group, source }
 }
 
-fn shown(group: &Path) -> String {
+fn display_path(group: &Path) -> String {
     group.display().to_string()
 }
 
-fn words(path: &PathBuf) -> io::Result<Vec<String>> {
+fn read_fields(path: &PathBuf) -> io::Result<Vec<String>> {
     Ok(fs::read_to_string(path)?.split_whitespace().map(str::to_owned).collect())
 }
 

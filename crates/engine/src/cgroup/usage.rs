@@ -19,7 +19,7 @@ pub struct Usage {
     /// The limit in bytes. `None` if there is no limit.
     pub memory_limit: Option<u64>,
     /// The table `memory.stat` with the kernel's names.
-    pub memory_parts: BTreeMap<String, u64>,
+    pub memory_stats: BTreeMap<String, u64>,
     /// The number of processes and threads.
     pub pids: u64,
     pub pids_limit: Option<u64>,
@@ -28,7 +28,7 @@ pub struct Usage {
 
 /// The two numbers that are read most often.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Basics {
+pub struct BasicUsage {
     /// CPU time since the container's start.
     pub cpu: Duration,
     /// Bytes of memory that the kernel cannot take back at will: without files that were not read lately.
@@ -46,7 +46,7 @@ pub struct DiskUsage {
 
 /// What the group uses. All numbers are 0 if the group is gone.
 pub fn usage(cgroup: &str) -> Usage {
-    let group = Group(directories(cgroup));
+    let group = CgroupDirs(directories(cgroup));
     let (cpu, cpu_user, cpu_system) = group.cpu();
     Usage {
         cpu,
@@ -57,7 +57,7 @@ pub fn usage(cgroup: &str) -> Usage {
         memory_limit: group
             .number(&["memory.max", "memory.limit_in_bytes"])
             .filter(|limit| *limit < 1 << 60),
-        memory_parts: group.table("memory.stat"),
+        memory_stats: group.table("memory.stat"),
         pids: group.number(&["pids.current"]).unwrap_or(0),
         pids_limit: group.number(&["pids.max"]),
         disks: group.disks(),
@@ -65,31 +65,31 @@ pub fn usage(cgroup: &str) -> Usage {
 }
 
 /// Reads the basics of many groups, in their order. Those of a group that is gone are 0.
-pub fn basics<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<Basics> {
+pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
     // Where many containers run, the table of mounts is longer than all that is read of them.
     let mounts = mounts();
-    cgroups.map(|cgroup| Group(directories_in(&mounts, cgroup)).basics()).collect()
+    cgroups.map(|cgroup| CgroupDirs(directories_in(&mounts, cgroup)).basic_usage()).collect()
 }
 
 /// The host's ids of all processes in the group.
 pub fn processes(cgroup: &str) -> Vec<i32> {
-    let mut found = Vec::new();
-    let mut left = directories(cgroup);
-    while let Some(directory) = left.pop() {
+    let mut pids = Vec::new();
+    let mut pending = directories(cgroup);
+    while let Some(directory) = pending.pop() {
         let text = fs::read_to_string(directory.join(PROCS)).unwrap_or_default();
-        found.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
-        left.extend(children(&directory));
+        pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
+        pending.extend(children(&directory));
     }
     // Version 1 has them once in each hierarchy.
-    found.sort_unstable();
-    found.dedup();
-    found
+    pids.sort_unstable();
+    pids.dedup();
+    pids
 }
 
 /// The directories of a group, of which each file is in one.
-struct Group(Vec<PathBuf>);
+struct CgroupDirs(Vec<PathBuf>);
 
-impl Group {
+impl CgroupDirs {
     fn read(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|directory| fs::read_to_string(directory.join(name)).ok())
     }
@@ -100,7 +100,7 @@ impl Group {
     }
 
     fn table(&self, name: &str) -> BTreeMap<String, u64> {
-        table(&self.read(name).unwrap_or_default())
+        parse_table(&self.read(name).unwrap_or_default())
     }
 
     /// The first of these lines that the table has.
@@ -113,40 +113,40 @@ impl Group {
         names.iter().find_map(line)
     }
 
-    fn basics(&self) -> Basics {
+    fn basic_usage(&self) -> BasicUsage {
         let nanos = self.number(&["cpuacct.usage"]).map(Duration::from_nanos);
         let micros = || self.entry("cpu.stat", &["usage_usec"]).map(Duration::from_micros);
         let memory = self.number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
-        let spare = self.entry("memory.stat", &["total_inactive_file", "inactive_file"]);
-        Basics {
+        let inactive = self.entry("memory.stat", &["total_inactive_file", "inactive_file"]);
+        BasicUsage {
             cpu: nanos.or_else(micros).unwrap_or_default(),
-            memory: memory.saturating_sub(spare.unwrap_or(0)),
+            memory: memory.saturating_sub(inactive.unwrap_or(0)),
         }
     }
 
     /// All, of the processes' own, and of the kernel for them.
     fn cpu(&self) -> (Duration, Duration, Duration) {
         let nanos = |name| self.number(&[name]).map(Duration::from_nanos);
-        if let Some(all) = nanos("cpuacct.usage") {
-            let of = |name| nanos(name).unwrap_or_default();
-            return (all, of("cpuacct.usage_user"), of("cpuacct.usage_sys"));
+        if let Some(total) = nanos("cpuacct.usage") {
+            let read_time = |name| nanos(name).unwrap_or_default();
+            return (total, read_time("cpuacct.usage_user"), read_time("cpuacct.usage_sys"));
         }
         let stat = self.table("cpu.stat");
-        let of = |name| Duration::from_micros(stat.get(name).copied().unwrap_or(0));
-        (of("usage_usec"), of("user_usec"), of("system_usec"))
+        let read_time = |name| Duration::from_micros(stat.get(name).copied().unwrap_or(0));
+        (read_time("usage_usec"), read_time("user_usec"), read_time("system_usec"))
     }
 
     fn disks(&self) -> Vec<DiskUsage> {
         match self.read("io.stat") {
-            Some(text) => text.lines().filter_map(disk).collect(),
-            None => {
-                disks(&self.read("blkio.throttle.io_service_bytes_recursive").unwrap_or_default())
-            }
+            Some(text) => text.lines().filter_map(parse_io_stat).collect(),
+            None => parse_blkio_stat(
+                &self.read("blkio.throttle.io_service_bytes_recursive").unwrap_or_default(),
+            ),
         }
     }
 }
 
-fn table(text: &str) -> BTreeMap<String, u64> {
+fn parse_table(text: &str) -> BTreeMap<String, u64> {
     let line = |line: &str| {
         let (name, number) = line.split_once(' ')?;
         Some((name.to_owned(), number.trim().parse().ok()?))
@@ -155,15 +155,15 @@ fn table(text: &str) -> BTreeMap<String, u64> {
 }
 
 /// `8:0 rbytes=1 wbytes=2 …`
-fn disk(line: &str) -> Option<DiskUsage> {
-    let mut words = line.split(' ');
-    let (major, minor) = words.next()?.split_once(':')?;
+fn parse_io_stat(line: &str) -> Option<DiskUsage> {
+    let mut fields = line.split(' ');
+    let (major, minor) = fields.next()?.split_once(':')?;
     let mut usage = DiskUsage {
         major: major.parse().ok()?,
         minor: minor.parse().ok()?,
         ..DiskUsage::default()
     };
-    for (name, number) in words.filter_map(|word| word.split_once('=')) {
+    for (name, number) in fields.filter_map(|field| field.split_once('=')) {
         match name {
             "rbytes" => usage.read = number.parse().ok()?,
             "wbytes" => usage.written = number.parse().ok()?,
@@ -174,16 +174,16 @@ fn disk(line: &str) -> Option<DiskUsage> {
 }
 
 /// `8:0 Read 1`, `8:0 Write 2` and more of each device, then a total.
-fn disks(text: &str) -> Vec<DiskUsage> {
-    let mut found: BTreeMap<(u64, u64), DiskUsage> = BTreeMap::new();
+fn parse_blkio_stat(text: &str) -> Vec<DiskUsage> {
+    let mut by_device: BTreeMap<(u64, u64), DiskUsage> = BTreeMap::new();
     for line in text.lines() {
-        let words: Vec<&str> = line.split(' ').collect();
-        let [device, kind, number] = words[..] else { continue };
+        let fields: Vec<&str> = line.split(' ').collect();
+        let [device, kind, number] = fields[..] else { continue };
         let numbers = device.split_once(':').and_then(|(major, minor)| {
             Some((major.parse().ok()?, minor.parse().ok()?, number.parse().ok()?))
         });
         let Some((major, minor, number)) = numbers else { continue };
-        let usage = found.entry((major, minor)).or_default();
+        let usage = by_device.entry((major, minor)).or_default();
         (usage.major, usage.minor) = (major, minor);
         match kind {
             "Read" => usage.read = number,
@@ -191,7 +191,7 @@ fn disks(text: &str) -> Vec<DiskUsage> {
             _ => {}
         }
     }
-    found.into_values().collect()
+    by_device.into_values().collect()
 }
 
 #[cfg(test)]
@@ -199,33 +199,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_versions_tell_the_same_of_a_disk() {
+    fn parses_v1_and_v2_disk_usage() {
         let expected = DiskUsage { major: 8, minor: 0, read: 4096, written: 512 };
-        assert_eq!(disk("8:0 rbytes=4096 wbytes=512 rios=1 wios=1"), Some(expected.clone()));
-        let old = "8:0 Read 4096\n8:0 Write 512\n8:0 Sync 1\nTotal 4608\n";
-        assert_eq!(disks(old), [expected]);
+        assert_eq!(
+            parse_io_stat("8:0 rbytes=4096 wbytes=512 rios=1 wios=1"),
+            Some(expected.clone())
+        );
+        let v1 = "8:0 Read 4096\n8:0 Write 512\n8:0 Sync 1\nTotal 4608\n";
+        assert_eq!(parse_blkio_stat(v1), [expected]);
     }
 
     #[test]
-    fn the_basics_are_read_from_either_version() {
-        let folder = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
-        let read = || Group(vec![folder.path().to_owned()]).basics();
+    fn reads_v1_and_v2_basic_usage() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+        let read = || CgroupDirs(vec![dir.path().to_owned()]).basic_usage();
         write("cpu.stat", "usage_usec 1500000\nuser_usec 1\n");
         write("memory.current", "5000\n");
         write("memory.stat", "anon 1\ninactive_file 1000\n");
-        assert_eq!(read(), Basics { cpu: Duration::from_millis(1500), memory: 4000 });
+        assert_eq!(read(), BasicUsage { cpu: Duration::from_millis(1500), memory: 4000 });
         // Version 1 counts groups below this one only in the totals.
         write("cpuacct.usage", "2000000000\n");
         write("memory.stat", "inactive_file 1\ntotal_inactive_file 2000\n");
-        assert_eq!(read(), Basics { cpu: Duration::from_secs(2), memory: 3000 });
+        assert_eq!(read(), BasicUsage { cpu: Duration::from_secs(2), memory: 3000 });
     }
 
     #[test]
-    fn a_group_that_is_gone_uses_nothing() {
+    fn missing_cgroup_reports_zero_usage() {
         assert_eq!(usage("/no/such/group"), Usage::default());
-        assert_eq!(basics(["/no/such/group"].into_iter()), [Basics::default()]);
+        assert_eq!(basic_usage(["/no/such/group"].into_iter()), [BasicUsage::default()]);
         assert!(processes("/no/such/group").is_empty());
-        assert_eq!(table("cache 5\nbroken\n")["cache"], 5);
+        assert_eq!(parse_table("cache 5\nbroken\n")["cache"], 5);
     }
 }

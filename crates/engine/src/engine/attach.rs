@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::client::{Answer, Call, ask, in_time};
+use super::client::{Response, ShimCall, send_request, with_timeout};
+use super::exec::{SessionInput, SessionTerminal, register_fd};
 use super::lifecycle::call_error;
-use super::session::{SessionInput, SessionTerminal, watched};
 use super::spool::Spool;
 use super::{Engine, Entry};
 use crate::EngineError;
@@ -42,52 +42,52 @@ impl Engine {
         let mut sender = Some(sender);
         {
             let mut live = entry.live();
-            live.listeners.retain(|listener| !listener.is_closed());
+            live.attach_waiters.retain(|waiter| !waiter.is_closed());
             if live.pid.is_none() {
-                live.listeners.extend(sender.take());
+                live.attach_waiters.extend(sender.take());
             }
         }
         if let Some(sender) = sender {
             // The receiver is below.
-            let _ = sender.send(self.listen(&entry).await?);
+            let _ = sender.send(self.open_attach(&entry).await?);
         }
         let (spool, dir) = (Arc::new(Spool::default()), self.dir(&entry.id));
-        let (give, input) = oneshot::channel();
-        let to = spool.clone();
+        let (input_tx, input) = oneshot::channel();
+        let writer = spool.clone();
         // It reads at once, whatever the listener does first: the shim waits for those who do not.
         let reader = tokio::spawn(async move {
-            let Ok(mut call) = call.await else { return to.end().await };
+            let Ok(mut call) = call.await else { return writer.close().await };
             // A listener who has gone needs no input.
-            let _ = give.send(call.descriptors.pop());
-            read(call, to, dir).await;
+            let _ = input_tx.send(call.descriptors.pop());
+            spool_output(call, writer, dir).await;
         });
         let output = Output { spool, _reader: AbortOnDropHandle::new(reader) };
         Ok(Attachment { entry, input, output })
     }
 
     /// Asks the shim of a container for its streams.
-    pub(super) async fn listen(&self, entry: &Entry) -> Result<Call, EngineError> {
-        let run = self.run_dir(&entry.id);
-        let opened = async {
-            let mut call = Call::open(&run, &Request::Attach).await?;
+    pub(super) async fn open_attach(&self, entry: &Entry) -> Result<ShimCall, EngineError> {
+        let run_dir = self.run_dir(&entry.id);
+        let handshake = async {
+            let mut call = ShimCall::open(&run_dir, &Request::Attach).await?;
             call.next().await?;
             Ok(call)
         };
-        in_time(opened).await.map_err(|error| call_error(entry, error))
+        with_timeout(handshake).await.map_err(|error| call_error(entry, error))
     }
 
     /// Ends the input of a container, unless it is a terminal.
     pub async fn close_input(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
-        let closed = ask(&self.run_dir(&entry.id), &Request::CloseInput).await;
-        closed.map(drop).map_err(|error| call_error(&entry, error))
+        let result = send_request(&self.run_dir(&entry.id), &Request::CloseInput).await;
+        result.map(drop).map_err(|error| call_error(&entry, error))
     }
 }
 
 impl Attachment {
     /// Waits until the container is started, and gives its streams. `None` if it could not be started or was removed.
     pub async fn started(self) -> Option<(Output, SessionInput)> {
-        let input = self.input.await.ok()?.and_then(|input| watched(input).ok());
+        let input = self.input.await.ok()?.and_then(|input| register_fd(input).ok());
         let has_terminal = self.entry.record().plan.terminal.is_some();
         let input = match input {
             Some(terminal) if has_terminal => {
@@ -99,13 +99,13 @@ impl Attachment {
     }
 }
 
-async fn read(mut call: Call, spool: Arc<Spool>, dir: impl AsRef<Path> + Send) {
+async fn spool_output(mut call: ShimCall, spool: Arc<Spool>, dir: impl AsRef<Path> + Send) {
     loop {
         let (stream, bytes) = match call.next().await {
-            Ok(Answer::Output(bytes)) => (LogStream::Stdout, bytes),
-            Ok(Answer::Errors(bytes)) => (LogStream::Stderr, bytes),
+            Ok(Response::Stdout(bytes)) => (LogStream::Stdout, bytes),
+            Ok(Response::Stderr(bytes)) => (LogStream::Stderr, bytes),
             // The container has ended.
-            _ => return spool.end().await,
+            _ => return spool.close().await,
         };
         if !spool.push(dir.as_ref(), stream, bytes.into()).await {
             return;

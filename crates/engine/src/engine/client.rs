@@ -18,53 +18,53 @@ use crate::plan::file;
 use crate::wire::{Failure, Kind, MAX_FRAME, Request, ShimState};
 
 /// Longer socket paths are replaced with short ones, because the kernel's limit is 107 bytes.
-const MAX_PATH: usize = 100;
+const MAX_SOCKET_PATH_LEN: usize = 100;
 /// How long a shim may take to answer a short request.
-const ANSWER: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Most descriptors that come with an answer: those of a command's input, output and errors.
-const DESCRIPTORS_MAX: usize = 3;
+const MAX_FDS: usize = 3;
 
 /// Pause before a request is repeated for which this process lacked resources.
-const ABLE_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The shim has ended, or its answer is invalid.
     #[error("its shim does not answer: {0}")]
-    Lost(#[from] io::Error),
+    Disconnected(#[from] io::Error),
     /// The shim refused the request.
     #[error("{}", .0.message)]
-    Refused(Failure),
+    Rejected(Failure),
 }
 
 /// One answer of a shim.
 #[derive(Debug)]
-pub enum Answer {
+pub enum Response {
     Ok,
-    Output(Vec<u8>),
-    Errors(Vec<u8>),
+    Stdout(Vec<u8>),
+    Stderr(Vec<u8>),
     Exit(ExitStatus),
     State(ShimState),
 }
 
 /// An open request.
 #[derive(Debug)]
-pub struct Call {
+pub struct ShimCall {
     stream: UnixStream,
     /// Those that came with the answers so far.
     pub descriptors: Vec<OwnedFd>,
 }
 
-impl Call {
+impl ShimCall {
     /// Connects to the shim with this runtime folder and sends the request.
-    pub async fn open(run: &Path, request: &Request) -> Result<Self, CallError> {
-        let path = run.join(file::SOCKET);
-        let mut stream = if path.as_os_str().len() <= MAX_PATH {
+    pub async fn open(run_dir: &Path, request: &Request) -> Result<Self, CallError> {
+        let path = run_dir.join(file::SOCKET);
+        let mut stream = if path.as_os_str().len() <= MAX_SOCKET_PATH_LEN {
             UnixStream::connect(&path).await?
         } else {
-            let dir = std::fs::File::open(run)?;
+            let dir = std::fs::File::open(run_dir)?;
             let short = format!("/proc/self/fd/{}/{}", dir.as_raw_fd(), file::SOCKET);
             UnixStream::connect(short).await?
         };
@@ -76,15 +76,15 @@ impl Call {
 
     /// Waits until an answer or the end of the connection is there.
     pub async fn ready(&self) -> io::Result<()> {
-        let look = || -> io::Result<()> {
+        let peek = || -> io::Result<()> {
             recv(&self.stream, &mut [0; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT)?;
             Ok(())
         };
-        self.stream.async_io(Interest::READABLE, look).await
+        self.stream.async_io(Interest::READABLE, peek).await
     }
 
     /// Lets the command of this request go on without this connection, which may be dropped afterwards.
-    pub async fn let_go(&mut self) -> io::Result<()> {
+    pub async fn detach(&mut self) -> io::Result<()> {
         self.stream.write_all(b"\n").await
     }
 
@@ -98,18 +98,17 @@ impl Call {
     }
 
     /// Reads the beginning of an answer, with the descriptors that come with it.
-    async fn begin(&mut self, header: &mut [u8]) -> io::Result<usize> {
+    async fn recv_header(&mut self, header: &mut [u8]) -> io::Result<usize> {
         let Self { stream, descriptors } = self;
         let receive = || -> io::Result<usize> {
-            let mut space =
-                [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
             let mut control = RecvAncillaryBuffer::new(&mut space);
-            let text = &mut [IoSliceMut::new(header)];
+            let iov = &mut [IoSliceMut::new(header)];
             let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT;
-            let received = recvmsg(&*stream, text, &mut control, flags)?;
+            let received = recvmsg(&*stream, iov, &mut control, flags)?;
             for message in control.drain() {
-                if let RecvAncillaryMessage::ScmRights(came) = message {
-                    descriptors.extend(came);
+                if let RecvAncillaryMessage::ScmRights(fds) = message {
+                    descriptors.extend(fds);
                 }
             }
             Ok(received.bytes)
@@ -121,10 +120,10 @@ impl Call {
     }
 
     /// The next answer.
-    pub async fn next(&mut self) -> Result<Answer, CallError> {
+    pub async fn next(&mut self) -> Result<Response, CallError> {
         let mut header = [0; 5];
-        let begun = self.begin(&mut header).await?;
-        self.stream.read_exact(&mut header[begun..]).await?;
+        let received = self.recv_header(&mut header).await?;
+        self.stream.read_exact(&mut header[received..]).await?;
         let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]) as usize;
         let kind = Kind::from_byte(header[0]).filter(|_| length <= MAX_FRAME);
         let Some(kind) = kind else {
@@ -133,15 +132,15 @@ impl Call {
         };
         let mut payload = vec![0; length];
         self.stream.read_exact(&mut payload).await?;
-        let json = |error: serde_json::Error| CallError::Lost(error.into());
+        let json = |error: serde_json::Error| CallError::Disconnected(error.into());
         Ok(match kind {
-            Kind::Ok => Answer::Ok,
-            Kind::Output => Answer::Output(payload),
-            Kind::Errors => Answer::Errors(payload),
-            Kind::Exit => Answer::Exit(serde_json::from_slice(&payload).map_err(json)?),
-            Kind::State => Answer::State(serde_json::from_slice(&payload).map_err(json)?),
+            Kind::Ok => Response::Ok,
+            Kind::Output => Response::Stdout(payload),
+            Kind::Errors => Response::Stderr(payload),
+            Kind::Exit => Response::Exit(serde_json::from_slice(&payload).map_err(json)?),
+            Kind::State => Response::State(serde_json::from_slice(&payload).map_err(json)?),
             Kind::Error => {
-                return Err(CallError::Refused(serde_json::from_slice(&payload).map_err(json)?));
+                return Err(CallError::Rejected(serde_json::from_slice(&payload).map_err(json)?));
             }
         })
     }
@@ -149,45 +148,45 @@ impl Call {
 
 /// Repeats an attempt to ask a shim while this process has too few file descriptors or too little memory. Without an answer, a
 /// running container would count as gone. A shim that accepts no connection for too long counts as hung.
-pub async fn until_able<T, F>(attempt: impl Fn() -> F) -> Result<T, CallError>
+pub async fn retry_transient<T, F>(attempt: impl Fn() -> F) -> Result<T, CallError>
 where
     F: Future<Output = Result<T, CallError>>,
 {
-    let begun = Instant::now();
-    let may_pass = |error: &io::Error| {
+    let start = Instant::now();
+    let is_transient = |error: &io::Error| {
         let is_busy = error.kind() == io::ErrorKind::WouldBlock;
-        is_own_lack(error) || (is_busy && begun.elapsed() < ANSWER)
+        is_resource_exhausted(error) || (is_busy && start.elapsed() < RESPONSE_TIMEOUT)
     };
     loop {
         match attempt().await {
-            Err(CallError::Lost(error)) if may_pass(&error) => {
+            Err(CallError::Disconnected(error)) if is_transient(&error) => {
                 tracing::warn!(
-                    error = %swarm_room::Said(&error),
+                    error = %swarm_disk::ErrorDisplay(&error),
                     "could not ask the shim of a container, trying again"
                 );
-                tokio::time::sleep(ABLE_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            answer => return answer,
+            result => return result,
         }
     }
 }
 
-fn is_own_lack(error: &io::Error) -> bool {
-    let lacks = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::ENOBUFS];
-    error.raw_os_error().is_some_and(|code| lacks.contains(&code))
+fn is_resource_exhausted(error: &io::Error) -> bool {
+    let codes = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::ENOBUFS];
+    error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// Sends a request that has a single, immediate answer.
-pub async fn ask(run: &Path, request: &Request) -> Result<Answer, CallError> {
-    in_time(async { Call::open(run, request).await?.next().await }).await
+pub async fn send_request(run_dir: &Path, request: &Request) -> Result<Response, CallError> {
+    with_timeout(async { ShimCall::open(run_dir, request).await?.next().await }).await
 }
 
 /// Gives up an exchange with a shim that takes too long.
-pub async fn in_time<T>(
+pub async fn with_timeout<T>(
     exchange: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, CallError> {
-    let late = |_| Err(io::Error::from(io::ErrorKind::TimedOut).into());
-    tokio::time::timeout(ANSWER, exchange).await.unwrap_or_else(late)
+    let timed_out = |_| Err(io::Error::from(io::ErrorKind::TimedOut).into());
+    tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.unwrap_or_else(timed_out)
 }
 
 #[cfg(test)]
@@ -197,14 +196,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_shim_is_not_gone_because_the_daemon_has_no_descriptors_left() {
+    async fn retries_when_out_of_file_descriptors() {
         let attempts = Cell::new(0);
         let attempt = || {
             attempts.set(attempts.get() + 1);
             let code = if attempts.get() < 3 { libc::EMFILE } else { libc::ECONNREFUSED };
-            async move { Err::<(), _>(CallError::Lost(io::Error::from_raw_os_error(code))) }
+            async move { Err::<(), _>(CallError::Disconnected(io::Error::from_raw_os_error(code))) }
         };
-        let Err(CallError::Lost(gone)) = until_able(attempt).await else { panic!() };
-        assert_eq!((gone.raw_os_error(), attempts.get()), (Some(libc::ECONNREFUSED), 3));
+        let Err(CallError::Disconnected(err)) = retry_transient(attempt).await else { panic!() };
+        assert_eq!((err.raw_os_error(), attempts.get()), (Some(libc::ECONNREFUSED), 3));
     }
 }

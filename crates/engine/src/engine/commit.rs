@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use super::Engine;
-use crate::changes::layer;
-use crate::image::{Held, Image, ImageConfig, Layer, NewImage};
+use crate::diff::layer;
+use crate::image::{Image, ImageConfig, Layer, LayerLease, NewImage};
 use crate::spec::ContainerSpec;
 use crate::state::Record;
 use crate::{EngineError, Phase};
@@ -12,64 +12,59 @@ use crate::{EngineError, Phase};
 impl Engine {
     /// Makes an image of a container: its image, and what the container has changed. Volumes are no part of it. Where `new` says
     /// nothing, the new image's containers run what this one runs. With `suspend`, no process changes a file meanwhile.
-    pub async fn commit(
-        &self,
-        id: &str,
-        new: NewImage,
-        suspend: bool,
-    ) -> Result<Image, EngineError> {
+    pub async fn commit(&self, id: &str, new: NewImage, pause: bool) -> Result<Image, EngineError> {
         let container = self.inspect(id)?;
-        let suspend = suspend && container.phase == Phase::Running && !container.is_paused;
+        let pause = pause && container.phase == Phase::Running && !container.is_paused;
         let engine = self.clone();
         // Whoever asked for it may go away. The container is to go on all the same.
-        let work = tokio::spawn(async move {
-            if suspend {
+        let task = tokio::spawn(async move {
+            if pause {
                 engine.pause(&container.id).await?;
             }
-            let made = engine.make_image(&container.record, new).await;
-            if suspend && let Err(error) = engine.unpause(&container.id).await {
+            let result = engine.create_image(&container.record, new).await;
+            if pause && let Err(error) = engine.unpause(&container.id).await {
                 // It has ended, or somebody else has let it go on.
                 tracing::info!(container = container.name, %error, "could not let it go on");
             }
-            made
+            result
         });
-        work.await.map_err(|error| EngineError::io("make an image")(error.into()))?
+        task.await.map_err(|error| EngineError::io("make an image")(error.into()))?
     }
 
     /// Makes a layer of what a container has changed, on top of its own layers. `None` if it has changed nothing. These paths are
     /// no part of it, and no file in it is newer than `newest`, in seconds since 1970.
-    pub async fn layer(
+    pub async fn commit_layer(
         &self,
         id: &str,
-        below: &[Layer],
-        held: &Held,
-        without: Vec<PathBuf>,
-        newest: Option<u64>,
+        parents: &[Layer],
+        lease: &LayerLease,
+        excluded: Vec<PathBuf>,
+        max_mtime: Option<u64>,
     ) -> Result<Option<Layer>, EngineError> {
         let plan = self.inspect(id)?.record.plan.clone();
-        let write = move |output| layer::write(&plan, output, &without, newest);
-        self.images().add_layer(below, held, write).await.map_err(EngineError::Image)
+        let write = move |output| layer::write(&plan, output, &excluded, max_mtime);
+        self.images().add_layer(parents, lease, write).await.map_err(EngineError::Image)
     }
 
-    async fn make_image(&self, record: &Record, mut new: NewImage) -> Result<Image, EngineError> {
+    async fn create_image(&self, record: &Record, mut new: NewImage) -> Result<Image, EngineError> {
         let image = self.images().get(&record.image_id).await.map_err(EngineError::Image)?;
-        let config = config(&record.spec, image.config.clone());
+        let config = effective_config(&record.spec, image.config.clone());
         let origin = &mut new.origin;
         origin.container.clone_from(&record.id);
         origin.parent.clone_from(&image.id);
         origin.container_config = serde_json::to_value(&config).unwrap_or_default();
         origin.container_config["Image"] = record.spec.image.as_str().into();
-        new.config = new.config.over(config);
-        let (plan, made_by) = (record.plan.clone(), record.plan.args.join(" "));
+        new.config = new.config.with_defaults(config);
+        let (plan, created_by) = (record.plan.clone(), record.plan.args.join(" "));
         let write = move |output| layer::write(&plan, output, &[], None);
-        self.images().derive(&image, new, made_by, write).await.map_err(EngineError::Image)
+        self.images().derive(&image, new, created_by, write).await.map_err(EngineError::Image)
     }
 }
 
 /// What a container runs, as an image would say it.
-fn config(spec: &ContainerSpec, image: ImageConfig) -> ImageConfig {
+fn effective_config(spec: &ContainerSpec, image: ImageConfig) -> ImageConfig {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let own = ImageConfig {
+    let overrides = ImageConfig {
         user: text(&spec.user),
         env: spec.env.clone(),
         entrypoint: spec.entrypoint.clone().unwrap_or_default(),
@@ -81,7 +76,7 @@ fn config(spec: &ContainerSpec, image: ImageConfig) -> ImageConfig {
         ..ImageConfig::default()
     };
     let has_no_entrypoint = spec.entrypoint.as_ref().is_some_and(Vec::is_empty);
-    let mut merged = own.over(image);
+    let mut merged = overrides.with_defaults(image);
     if has_no_entrypoint {
         (merged.entrypoint, merged.cmd) = (Vec::new(), spec.cmd.clone());
     }
@@ -93,14 +88,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_without_the_image_s_entrypoint_makes_an_image_without_one() {
-        let words = |text: &str| vec![text.to_owned()];
+    fn cleared_entrypoint_is_not_inherited() {
+        let args = |text: &str| vec![text.to_owned()];
         let image =
-            ImageConfig { entrypoint: words("/entry"), cmd: words("a"), ..Default::default() };
-        let spec = ContainerSpec { cmd: words("b"), ..ContainerSpec::default() };
-        let same = config(&spec, image.clone());
-        assert_eq!((same.entrypoint, same.cmd), (words("/entry"), words("b")));
-        let none = config(&ContainerSpec { entrypoint: Some(Vec::new()), ..spec }, image);
-        assert_eq!((none.entrypoint, none.cmd), (Vec::new(), words("b")));
+            ImageConfig { entrypoint: args("/entry"), cmd: args("a"), ..Default::default() };
+        let spec = ContainerSpec { cmd: args("b"), ..ContainerSpec::default() };
+        let inherited = effective_config(&spec, image.clone());
+        assert_eq!((inherited.entrypoint, inherited.cmd), (args("/entry"), args("b")));
+        let cleared =
+            effective_config(&ContainerSpec { entrypoint: Some(Vec::new()), ..spec }, image);
+        assert_eq!((cleared.entrypoint, cleared.cmd), (Vec::new(), args("b")));
     }
 }

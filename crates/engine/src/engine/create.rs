@@ -10,21 +10,22 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use swarm_room::Level;
+use swarm_disk::Level;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::events::{ContainerAction, tell};
+use super::events::{ContainerAction, emit};
 use super::{Engine, Entry, blocking};
-use super::{cover, resolv_conf, resolve};
+use super::{masked_paths, resolv_conf, resolve};
 use crate::image::{ImageConfig, ImageError};
 use crate::plan::{
-    CALLED_OFF, Devices, Filter, NO_USERS, Plan, PlanMount, Report, StandardStreams, file,
+    CANCEL_MARKER, Devices, Plan, PlanMount, Report, SeccompFilter, StandardStreams,
+    USERNS_ERROR_CODE, file,
 };
 use crate::profile;
 use crate::removal;
 use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretEnv, SecretFile};
 use crate::state::{Record, now};
-use crate::volume::{self, Content};
+use crate::volume::{self, MountSource};
 use crate::{Container, EngineError, Phase, cdi, cgroup};
 
 /// A root file system for a container.
@@ -38,7 +39,7 @@ pub struct Rootfs {
 }
 
 /// A new record, and the secrets that must not be written to the disk.
-struct Draft {
+struct PendingContainer {
     record: Record,
     files: Vec<SecretFile>,
 }
@@ -61,22 +62,22 @@ impl Engine {
         mut spec: ContainerSpec,
         rootfs: Rootfs,
     ) -> Result<Container, EngineError> {
-        swarm_room::check(&self.inner.config.root, Level::Full)?;
+        swarm_disk::check(&self.inner.config.root, Level::Full)?;
         let mut id = spec.id_prefix.clone() + &hex::encode(rand::random::<[u8; 32]>());
         id.truncate(64);
         if spec.name.is_empty() {
             spec.name = id[..12].to_owned();
         }
         let name = spec.name.clone();
-        self.reserve(&name, &id)?;
-        let result = self.build(&id, spec, rootfs).await;
+        self.reserve_name(&name, &id)?;
+        let result = self.create_entry(&id, spec, rootfs).await;
         if result.is_err() {
             self.discard(&id, &name).await;
         }
         result.map(|()| Container { id, name })
     }
 
-    pub(super) fn reserve(&self, name: &str, id: &str) -> Result<(), EngineError> {
+    pub(super) fn reserve_name(&self, name: &str, id: &str) -> Result<(), EngineError> {
         let mut table = self.table();
         if let Some(owner) = table.names.get(name) {
             let id = owner.clone();
@@ -86,25 +87,25 @@ impl Engine {
         Ok(())
     }
 
-    async fn build(
+    async fn create_entry(
         &self,
         id: &str,
         spec: ContainerSpec,
         rootfs: Rootfs,
     ) -> Result<(), EngineError> {
         let (engine, id) = (self.clone(), id.to_owned());
-        let draft = blocking(move || engine.draft(&id, spec, rootfs)).await?;
-        let pid = match draft.record.spec.owner {
+        let pending = blocking(move || engine.prepare_record(&id, spec, rootfs)).await?;
+        let pid = match pending.record.spec.owner {
             Owner::Task => {
                 let env = SecretEnv::default();
-                Some(self.spawn_shim(&draft.record, draft.files, env, ready(true)).await?)
+                Some(self.spawn_shim(&pending.record, pending.files, env, ready(true)).await?)
             }
             Owner::User => None,
         };
-        let entry = Arc::new(Entry::new(draft.record, Phase::Created));
+        let entry = Arc::new(Entry::new(pending.record, Phase::Created));
         entry.live().pid = pid;
         self.insert(entry.clone());
-        tell(&self.inner.events, &entry, ContainerAction::Create);
+        emit(&self.inner.events, &entry, ContainerAction::Create);
         if pid.is_some() {
             self.watch(entry);
         }
@@ -115,17 +116,17 @@ impl Engine {
     pub(super) async fn discard(&self, id: &str, name: &str) {
         self.table().names.remove(name);
         self.inner.volumes.release(id).await;
-        let (dir, run) = (self.dir(id), self.run_dir(id));
+        let (dir, run_dir) = (self.dir(id), self.run_dir(id));
         let cgroup = self.cgroup(id);
         let engine = self.clone();
-        let cleaned = blocking(move || {
-            engine.remove_noted_volumes(&dir);
-            for dir in [dir, run] {
+        let cleanup = blocking(move || {
+            engine.remove_pending_volumes(&dir);
+            for dir in [dir, run_dir] {
                 let _ = removal::remove(&dir);
             }
             cgroup::remove(&cgroup).map_err(EngineError::io("remove cgroup"))
         });
-        if let Err(error) = cleaned.await {
+        if let Err(error) = cleanup.await {
             tracing::warn!(
                 container = name, %error,
                 "could not remove the cgroup of a container that was not created"
@@ -138,24 +139,24 @@ impl Engine {
     }
 
     /// Makes the record and the plan, and writes the files for the shim. Blocks on the disk.
-    fn draft(
+    fn prepare_record(
         &self,
         id: &str,
         mut spec: ContainerSpec,
         rootfs: Rootfs,
-    ) -> Result<Draft, EngineError> {
+    ) -> Result<PendingContainer, EngineError> {
         let name = spec.name.clone();
         let invalid = |message| EngineError::InvalidSpec { container: name.clone(), message };
-        resolve::check(&spec).map_err(&invalid)?;
-        let edits = self.edits(&spec)?;
+        resolve::validate(&spec).map_err(&invalid)?;
+        let edits = self.cdi_edits(&spec)?;
         let image = &rootfs.config;
         let stop = spec.stop_signal.clone().unwrap_or_else(|| image.stop_signal.clone());
         let stop_signal = if stop.is_empty() { Ok(libc::SIGTERM) } else { resolve::signal(&stop) };
         let stop_signal = stop_signal.map_err(&invalid)?;
         let mut anonymous = Vec::new();
-        let mounts = self.mounts(id, &spec, image, &mut anonymous)?;
+        let mounts = self.resolve_mounts(id, &spec, image, &mut anonymous)?;
         let dir = self.dir(id);
-        let plan = self.plan(id, &spec, &rootfs, mounts)?;
+        let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
         let files = std::mem::take(&mut spec.files);
         let record = Record {
             id: id.to_owned(),
@@ -169,20 +170,20 @@ impl Engine {
             spec,
             plan,
             edits,
-            kept: serde_json::Value::Null,
+            metadata: serde_json::Value::Null,
             was_set_up: false,
         };
-        let run = self.run_dir(id);
-        fs::create_dir_all(&run).map_err(EngineError::io("make run directory"))?;
+        let run_dir = self.run_dir(id);
+        fs::create_dir_all(&run_dir).map_err(EngineError::io("make run directory"))?;
         // The record comes last, because a folder without a record is an unfinished container.
-        swarm_room::spend(&dir, || write_files(&record, &dir))
+        swarm_disk::with_reserve(&dir, || write_files(&record, &dir))
             .and_then(|()| save_record(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
-        Ok(Draft { record, files })
+        Ok(PendingContainer { record, files })
     }
 
     /// What the devices of vendors bring with them now. Blocks on the disk.
-    pub(super) fn edits(&self, spec: &ContainerSpec) -> Result<cdi::Edits, EngineError> {
+    pub(super) fn cdi_edits(&self, spec: &ContainerSpec) -> Result<cdi::Edits, EngineError> {
         cdi::resolve(&spec.cdi).map_err(|reason| EngineError::InvalidSpec {
             container: spec.name.clone(),
             message: format!("CDI device injection failed: {reason}"),
@@ -190,7 +191,7 @@ impl Engine {
     }
 
     /// What the shim sets up. Blocks on the disk.
-    fn plan(
+    fn build_plan(
         &self,
         id: &str,
         spec: &ContainerSpec,
@@ -200,13 +201,13 @@ impl Engine {
         let (name, image) = (spec.name.clone(), &rootfs.config);
         let invalid = |message| EngineError::InvalidSpec { container: spec.name.clone(), message };
         let hostname = spec.effective_hostname(id).to_owned();
-        let devices_limited = cgroup::limits_devices();
+        let devices_limited = cgroup::supports_device_limits();
         Ok(Plan {
             id: id.to_owned(),
             name,
             layers: rootfs.layers.clone(),
             dir: self.dir(id),
-            filters: self.inner.config.root.join("filters"),
+            seccomp_dir: self.inner.config.root.join("filters"),
             cgroup: self.cgroup(id),
             args: resolve::args(spec, image).map_err(&invalid)?,
             env: resolve::env(spec, image, &hostname),
@@ -216,7 +217,11 @@ impl Engine {
             groups: spec.groups.clone(),
             hostname,
             domainname: spec.domainname.clone(),
-            covers: cover::covers(&mounts, &spec.hidden, &self.inner.config.root),
+            masked_paths: masked_paths::masked_paths(
+                &mounts,
+                &spec.hidden,
+                &self.inner.config.root,
+            ),
             mounts,
             network: spec.network.clone(),
             pid: spec.pid.clone(),
@@ -225,19 +230,19 @@ impl Engine {
             cgroup_namespace: spec.cgroup.clone(),
             resources: spec.resources.clone(),
             capabilities: resolve::capabilities(spec, devices_limited).map_err(&invalid)?,
-            ulimits: crate::ulimit::of_container(&spec.ulimits),
+            ulimits: crate::ulimit::container_limits(&spec.ulimits),
             sysctls: spec.sysctls.clone(),
             read_only: spec.read_only,
             init: spec.init,
             oom_score_adj: spec.oom_score_adj,
             no_new_privileges: spec.no_new_privileges,
             shm_size: spec.shm_size.unwrap_or(profile::SHM_SIZE),
-            filter: match spec.seccomp {
-                Seccomp::Default if spec.privileged => Filter::None,
-                _ => self.filter(&spec.seccomp)?,
+            seccomp: match spec.seccomp {
+                Seccomp::Default if spec.privileged => SeccompFilter::None,
+                _ => self.seccomp_filter(&spec.seccomp)?,
             },
             apparmor: spec.apparmor.clone(),
-            users: spec.users,
+            userns_root_id: spec.users,
             devices: if spec.privileged {
                 Devices::All(spec.devices.clone())
             } else {
@@ -251,24 +256,24 @@ impl Engine {
     }
 
     /// Saves a user's seccomp profile for the shim. The name is the content's digest.
-    fn filter(&self, seccomp: &Seccomp) -> Result<Filter, EngineError> {
+    fn seccomp_filter(&self, seccomp: &Seccomp) -> Result<SeccompFilter, EngineError> {
         let text = match seccomp {
-            Seccomp::Default => return Ok(Filter::Default),
-            Seccomp::Unconfined => return Ok(Filter::None),
+            Seccomp::Default => return Ok(SeccompFilter::Default),
+            Seccomp::Unconfined => return Ok(SeccompFilter::None),
             Seccomp::Profile(text) => text,
         };
         let name = hex::encode(digest(&SHA256, text.as_bytes()));
-        let folder = self.inner.config.root.join("filters");
-        fs::create_dir_all(&folder)
+        let dir = self.inner.config.root.join("filters");
+        fs::create_dir_all(&dir)
             .and_then(|()| {
-                swarm_room::save(&folder.join(format!("{name}.json")), 0o600, text.as_bytes())
+                swarm_disk::write_atomic(&dir.join(format!("{name}.json")), 0o600, text.as_bytes())
             })
             .map_err(EngineError::io("keep a system call filter"))?;
-        Ok(Filter::Custom(name))
+        Ok(SeccompFilter::Custom(name))
     }
 
     /// Finds the sources of all mounts, and creates missing volumes.
-    fn mounts(
+    fn resolve_mounts(
         &self,
         id: &str,
         spec: &ContainerSpec,
@@ -296,7 +301,7 @@ impl Engine {
                 }
                 MountKind::Volume { name, read_only, nocopy, labels, options } => {
                     let (labels, options) = (labels.clone(), options.clone());
-                    let volume = self.volume(id, name, labels, options, anonymous)?;
+                    let volume = self.acquire_volume(id, name, labels, options, anonymous)?;
                     volume_mount(volume, target, *read_only, !nocopy)
                 }
                 MountKind::Tmpfs { size, mode, options } => PlanMount::Tmpfs {
@@ -315,7 +320,7 @@ impl Engine {
             };
             if !mounts.iter().any(replaces) {
                 let none = BTreeMap::new;
-                let volume = self.volume(id, "", none(), none(), anonymous)?;
+                let volume = self.acquire_volume(id, "", none(), none(), anonymous)?;
                 mounts.push(volume_mount(volume, target, false, true));
             }
         }
@@ -328,27 +333,28 @@ impl Engine {
         if source.starts_with(&self.inner.config.root) { libc::MOUNT_ATTR_NODEV } else { 0 }
     }
 
-    fn volume(
+    fn acquire_volume(
         &self,
         id: &str,
         name: &str,
         labels: BTreeMap<String, String>,
         options: BTreeMap<String, String>,
         anonymous: &mut Vec<String>,
-    ) -> Result<(String, Content), EngineError> {
-        let unnamed = name.is_empty();
-        let name = if unnamed { hex::encode(rand::random::<[u8; 32]>()) } else { name.to_owned() };
+    ) -> Result<(String, MountSource), EngineError> {
+        let is_anonymous = name.is_empty();
+        let name =
+            if is_anonymous { hex::encode(rand::random::<[u8; 32]>()) } else { name.to_owned() };
         volume::check_name(&name)?;
-        if unnamed {
-            self.note_volume(id, &name)?;
+        if is_anonymous {
+            self.record_pending_volume(id, &name)?;
         }
         // The volume is acquired before it exists, so that it cannot be removed meanwhile.
         self.inner.volumes.acquire(&name, id);
-        let volume = self.inner.volumes.make(&name, labels, options, unnamed)?;
-        if unnamed {
+        let volume = self.inner.volumes.ensure(&name, labels, options, is_anonymous)?;
+        if is_anonymous {
             anonymous.push(name.clone());
         }
-        Ok((name, self.inner.volumes.content(&volume)?))
+        Ok((name, self.inner.volumes.mount_source(&volume)?))
     }
 
     /// Starts the shim and waits until the container is set up. Returns the id of its first process. The shim begins at once, but
@@ -358,7 +364,7 @@ impl Engine {
         record: &Record,
         files: Vec<SecretFile>,
         secret_env: SecretEnv,
-        surrounded: impl Future<Output = bool>,
+        env_ready: impl Future<Output = bool>,
     ) -> Result<i32, EngineError> {
         let context = format!("start the shim of container {}", record.name);
         let io = |error| EngineError::io(context.clone())(error);
@@ -369,16 +375,16 @@ impl Engine {
             engine.shim()
         });
         let shim = shim.await?;
-        let (dir, run) = (self.dir(&record.id), self.run_dir(&record.id));
+        let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
         let errors = fs::File::create(dir.join("shim.log")).map_err(io)?;
         let limits = record.spec.log;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim)
             .arg(&dir)
-            .arg(&run)
+            .arg(&run_dir)
             .arg(limits.max_size.to_string())
             .arg(limits.max_files.to_string())
-            .arg(StandardStreams::of(&record.plan).word())
+            .arg(StandardStreams::from_plan(&record.plan).as_arg())
             .args(record.plan.shared_sources())
             .env_clear()
             .stdin(Stdio::piped())
@@ -389,32 +395,32 @@ impl Engine {
         if let Some(mut input) = child.stdin.take() {
             // This fails if the shim has ended early. Its report has the reason.
             let sent = super::secrets::send_secrets(&mut input, &secret_env, &files).await;
-            let last = if surrounded.await { &b""[..] } else { CALLED_OFF };
+            let trailer = if env_ready.await { &b""[..] } else { CANCEL_MARKER };
             if sent.is_ok() {
-                let _ = input.write_all(last).await;
+                let _ = input.write_all(trailer).await;
             }
         }
-        let mut text = Vec::new();
+        let mut report = Vec::new();
         if let Some(mut output) = child.stdout.take() {
-            output.read_to_end(&mut text).await.map_err(io)?;
+            output.read_to_end(&mut report).await.map_err(io)?;
         }
         // Dropping the handle does not end the shim. The runtime reaps the process later.
         drop(child);
         let container = record.name.clone();
-        match serde_json::from_slice(&text) {
+        match serde_json::from_slice(&report) {
             Ok(Report::Created { pid }) => Ok(pid),
             Ok(Report::Failed { message, code: 0 }) => {
                 Err(EngineError::Shim { container, message })
             }
-            Ok(Report::Failed { message, code: NO_USERS }) => {
-                Err(EngineError::NoUsers { container, message })
+            Ok(Report::Failed { message, code: USERNS_ERROR_CODE }) => {
+                Err(EngineError::UserNamespace { container, message })
             }
             Ok(Report::Failed { message, code }) => {
                 Err(EngineError::NotExecutable { container, message, code })
             }
             Err(_) => {
-                let said = fs::read_to_string(dir.join("shim.log")).unwrap_or_default();
-                let message = format!("its shim ended without a report: {}", said.trim());
+                let log = fs::read_to_string(dir.join("shim.log")).unwrap_or_default();
+                let message = format!("its shim ended without a report: {}", log.trim());
                 Err(EngineError::Shim { container, message })
             }
         }
@@ -422,7 +428,7 @@ impl Engine {
 }
 
 fn volume_mount(
-    (name, content): (String, Content),
+    (name, content): (String, MountSource),
     target: PathBuf,
     read_only: bool,
     copy_up: bool,
@@ -443,22 +449,22 @@ fn volume_mount(
 pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(file::LOG))?;
     fs::write(dir.join("hostname"), format!("{}\n", record.plan.hostname))?;
-    fs::write(dir.join("hosts"), hosts(&record.spec, &record.plan))?;
+    fs::write(dir.join("hosts"), hosts_file(&record.spec, &record.plan))?;
     let resolv = match &record.spec.resolv_conf {
         Some(text) => text.clone(),
-        None => fs::read_to_string(resolv_conf::HOST).unwrap_or_default(),
+        None => fs::read_to_string(resolv_conf::HOST_PATH).unwrap_or_default(),
     };
-    fs::write(dir.join(resolv_conf::NAME), resolv)?;
+    fs::write(dir.join(resolv_conf::FILE_NAME), resolv)?;
     // These files are not synced: they are written again when the container is set up after a reboot.
     fs::write(dir.join(file::PLAN), serde_json::to_vec(&record.edited_plan())?)
 }
 
 /// Writes the container's record.
 pub(super) fn save_record(record: &Record, dir: &Path) -> std::io::Result<()> {
-    swarm_room::save(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(record)?).map(drop)
+    swarm_disk::write_atomic(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(record)?).map(drop)
 }
 
-fn hosts(spec: &ContainerSpec, plan: &Plan) -> String {
+fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
     let mut text = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
                     fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\n\
                     ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n"

@@ -15,7 +15,7 @@ pub(super) const BACKLOG: usize = 1024;
 #[derive(Debug, Clone)]
 pub struct ContainerEvent {
     /// Nanoseconds since 1970.
-    pub at: u64,
+    pub timestamp: u64,
     pub action: ContainerAction,
     pub id: String,
     pub name: String,
@@ -56,15 +56,15 @@ impl Engine {
     }
 
     /// Tells all subscribers of something that the container's owner has done.
-    pub fn announce(&self, id: &str, action: ContainerAction) -> Result<(), EngineError> {
+    pub fn publish_event(&self, id: &str, action: ContainerAction) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
-        tell(&self.inner.events, &entry, action);
+        emit(&self.inner.events, &entry, action);
         Ok(())
     }
 }
 
 /// Sends an event to all subscribers.
-pub(super) fn tell(
+pub(super) fn emit(
     events: &broadcast::Sender<ContainerEvent>,
     entry: &Entry,
     action: ContainerAction,
@@ -75,7 +75,7 @@ pub(super) fn tell(
     let record = &entry.record();
     // This fails only if the last subscriber has just gone.
     let _ = events.send(ContainerEvent {
-        at: now(),
+        timestamp: now(),
         action,
         id: record.id.clone(),
         name: record.name.clone(),

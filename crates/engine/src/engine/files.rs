@@ -6,34 +6,37 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedMutexGuard;
 
-use super::session::Process;
+use super::exec::Process;
 use super::{Engine, Entry, Session, SessionInput, blocking};
-use crate::changes::{Change, changes};
-use crate::shim::FILES;
+use crate::diff::{Change, changes};
+use crate::shim::FILES_SUBCOMMAND;
 use crate::wire::FileAction;
 use crate::{EngineError, Phase};
 
 /// A container that cannot be started as long as this exists.
-pub(super) struct AtRest {
+pub(super) struct StoppedGuard {
     entry: Arc<Entry>,
     guard: OwnedMutexGuard<()>,
 }
 
 impl Engine {
     /// Keeps a container from being started, unless it runs.
-    pub(super) async fn at_rest(&self, id: &str) -> Result<Option<AtRest>, EngineError> {
+    pub(super) async fn lock_if_stopped(
+        &self,
+        id: &str,
+    ) -> Result<Option<StoppedGuard>, EngineError> {
         let entry = self.entry(id)?;
         if *entry.phase.borrow() == Phase::Running {
             return Ok(None);
         }
-        let guard = entry.changing.clone().lock_owned().await;
-        let is_up = *entry.phase.borrow() == Phase::Running || entry.is_set_up();
-        Ok((!is_up).then_some(AtRest { entry, guard }))
+        let guard = entry.op_lock.clone().lock_owned().await;
+        let is_active = *entry.phase.borrow() == Phase::Running || entry.is_set_up();
+        Ok((!is_active).then_some(StoppedGuard { entry, guard }))
     }
 
-    pub(super) async fn open_files_at_rest(
+    pub(super) async fn open_files_offline(
         &self,
-        AtRest { entry, guard }: AtRest,
+        StoppedGuard { entry, guard }: StoppedGuard,
         action: &FileAction,
     ) -> Result<(Session, SessionInput), EngineError> {
         let container = entry.name();
@@ -48,7 +51,7 @@ impl Engine {
         let action = serde_json::to_string(action).map_err(|error| io(error.into()))?;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim)
-            .arg(FILES)
+            .arg(FILES_SUBCOMMAND)
             .arg(self.dir(&entry.id))
             .arg(self.run_dir(&entry.id))
             .arg(action)
@@ -59,18 +62,18 @@ impl Engine {
             .kill_on_drop(true)
             .spawn()
             .map_err(io)?;
-        let mut came: Vec<OwnedFd> = Vec::new();
+        let mut fds: Vec<OwnedFd> = Vec::new();
         if let Some(output) = child.stdout.take() {
-            came.push(output.into_owned_fd().map_err(io)?);
+            fds.push(output.into_owned_fd().map_err(io)?);
         }
         if let Some(errors) = child.stderr.take() {
-            came.push(errors.into_owned_fd().map_err(io)?);
+            fds.push(errors.into_owned_fd().map_err(io)?);
         }
         if let Some(input) = child.stdin.take() {
-            came.push(input.into_owned_fd().map_err(io)?);
+            fds.push(input.into_owned_fd().map_err(io)?);
         }
-        let process = Process::Own { child: Box::new(child), _at_rest: guard };
-        Session::new(container, process, came, false)
+        let process = Process::Helper { child: Box::new(child), _stopped: guard };
+        Session::new(container, process, fds, false)
     }
 
     /// What the container has changed of its image's files, by path.

@@ -10,49 +10,50 @@ use std::time::Duration;
 use super::{Engine, Phase};
 
 /// The host's file.
-pub(super) const HOST: &str = "/etc/resolv.conf";
+pub(super) const HOST_PATH: &str = "/etc/resolv.conf";
 /// The file's name in a container's folder.
-pub(super) const NAME: &str = "resolv.conf";
+pub(super) const FILE_NAME: &str = "resolv.conf";
 /// Time between two checks of the host's file.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Engine {
     /// Starts a task that updates the files until the engine is closed.
-    pub(super) fn follow_resolv_conf(&self) {
+    pub(super) fn watch_resolv_conf(&self) {
         let (inner, closed) = (Arc::downgrade(&self.inner), self.inner.closed.clone());
         tokio::spawn(closed.run_until_cancelled_owned(async move {
             loop {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let Some(inner) = inner.upgrade() else { return };
                 let engine = Self { inner };
-                let looked = tokio::task::spawn_blocking(move || engine.renew_resolv_conf()).await;
-                if let Ok(Err(error)) = looked {
+                let result = tokio::task::spawn_blocking(move || engine.sync_resolv_conf()).await;
+                if let Ok(Err(error)) = result {
                     tracing::debug!(%error, "could not update the resolv.conf of a container");
                 }
             }
         }));
     }
 
-    fn renew_resolv_conf(&self) -> io::Result<()> {
-        let has_hosts = |c: &super::ContainerState| c.spec().resolv_conf.is_none();
-        let running = self.list().into_iter().filter(|c| c.phase == Phase::Running && has_hosts(c));
+    fn sync_resolv_conf(&self) -> io::Result<()> {
+        let uses_host_file = |c: &super::ContainerState| c.spec().resolv_conf.is_none();
+        let running =
+            self.list().into_iter().filter(|c| c.phase == Phase::Running && uses_host_file(c));
         for container in running {
-            renew(Path::new(HOST), &self.dir(&container.id).join(NAME))?;
+            sync_file(Path::new(HOST_PATH), &self.dir(&container.id).join(FILE_NAME))?;
         }
         Ok(())
     }
 }
 
 /// Copies the host's file unless the container has changed its file later. Writes in place, because the file is mounted.
-fn renew(host: &Path, own: &Path) -> io::Result<()> {
-    let written = match fs::metadata(own) {
+fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
+    let modified = match fs::metadata(copy) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
     // A file that was put back from a copy was written long ago, and so may be the one that a changed link leads to.
     let changes = [fs::metadata(host)?, fs::symlink_metadata(host)?];
-    if changes.iter().any(|file| (file.ctime(), file.ctime_nsec()) > written) {
-        fs::write(own, fs::read(host)?)?;
+    if changes.iter().any(|file| (file.ctime(), file.ctime_nsec()) > modified) {
+        fs::write(copy, fs::read(host)?)?;
     }
     Ok(())
 }
@@ -64,9 +65,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_s_copy_follows_the_host_unless_it_was_written_later() {
+    fn syncs_from_host_unless_copy_is_newer() {
         let dir = tempfile::tempdir().unwrap();
-        let (host, own) = (dir.path().join("host"), dir.path().join("own"));
+        let (host, copy) = (dir.path().join("host"), dir.path().join("own"));
         let write = |path: &Path, text: &str, time: SystemTime| {
             fs::write(path, text).unwrap();
             fs::File::options().write(true).open(path).unwrap().set_modified(time).unwrap();
@@ -74,13 +75,13 @@ mod tests {
         let (second, now) = (Duration::from_secs(1), SystemTime::now());
         // As it is when a VPN has ended.
         write(&host, "put back", now - 1000 * second);
-        renew(&host, &own).unwrap();
-        assert!(!own.exists(), "the container is gone");
-        write(&own, "old", now - 9 * second);
-        renew(&host, &own).unwrap();
-        assert_eq!(fs::read_to_string(&own).unwrap(), "put back");
-        write(&own, "its own", now + 9 * second);
-        renew(&host, &own).unwrap();
-        assert_eq!(fs::read_to_string(&own).unwrap(), "its own");
+        sync_file(&host, &copy).unwrap();
+        assert!(!copy.exists(), "the container is gone");
+        write(&copy, "old", now - 9 * second);
+        sync_file(&host, &copy).unwrap();
+        assert_eq!(fs::read_to_string(&copy).unwrap(), "put back");
+        write(&copy, "its own", now + 9 * second);
+        sync_file(&host, &copy).unwrap();
+        assert_eq!(fs::read_to_string(&copy).unwrap(), "its own");
     }
 }

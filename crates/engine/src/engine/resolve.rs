@@ -8,7 +8,7 @@ use super::propagation;
 use crate::excerpt::excerpt;
 use crate::image::ImageConfig;
 use crate::profile;
-use crate::profile::device::access;
+use crate::profile::device::normalize_access;
 use crate::spec::{ContainerSpec, Healthcheck, MountKind, Ulimit};
 use crate::ulimit;
 
@@ -41,18 +41,18 @@ pub fn workdir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String, Stri
 
 /// The environment. Variables of the specification replace those of the image, and a name without a value removes one.
 pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<String> {
-    let mut own = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
+    let mut defaults = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
     if spec.tty {
-        own.push("TERM=xterm".to_owned());
+        defaults.push("TERM=xterm".to_owned());
     }
     // There may be very many: looking for each one among all others would take minutes.
-    let mut places = HashMap::new();
+    let mut indexes = HashMap::new();
     let mut env: Vec<Option<&String>> = Vec::new();
-    for entry in own.iter().chain(&image.env).chain(&spec.env) {
-        let place = *places.entry(entry.split('=').next()).or_insert(env.len());
+    for entry in defaults.iter().chain(&image.env).chain(&spec.env) {
+        let index = *indexes.entry(entry.split('=').next()).or_insert(env.len());
         let value = Some(entry).filter(|entry| entry.contains('='));
-        match env.get_mut(place) {
-            Some(known) => *known = value,
+        match env.get_mut(index) {
+            Some(existing) => *existing = value,
             None => env.push(value),
         }
     }
@@ -63,25 +63,25 @@ pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<Str
 pub fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<Healthcheck> {
     let inherited = image.healthcheck.as_ref().map(Healthcheck::from);
     let mut check = match (&spec.healthcheck, inherited) {
-        (Some(own), None) => own.clone(),
-        (Some(own), Some(base)) => over(own, base),
+        (Some(custom), None) => custom.clone(),
+        (Some(custom), Some(base)) => merge_healthcheck(custom, base),
         (None, Some(base)) => base,
         (None, None) => return None,
     };
-    check.test.retain(|word| !word.is_empty());
-    let off = check.test.is_empty() || check.test[0] == "NONE";
-    (!off).then_some(check)
+    check.test.retain(|arg| !arg.is_empty());
+    let is_disabled = check.test.is_empty() || check.test[0] == "NONE";
+    (!is_disabled).then_some(check)
 }
 
-fn over(own: &Healthcheck, base: Healthcheck) -> Healthcheck {
-    let set = |time: Option<Duration>| time.filter(|time| !time.is_zero());
+fn merge_healthcheck(custom: &Healthcheck, base: Healthcheck) -> Healthcheck {
+    let non_zero = |time: Option<Duration>| time.filter(|time| !time.is_zero());
     Healthcheck {
-        test: if own.test.is_empty() { base.test } else { own.test.clone() },
-        interval: set(own.interval).or(base.interval),
-        timeout: set(own.timeout).or(base.timeout),
-        start_period: set(own.start_period).or(base.start_period),
-        start_interval: set(own.start_interval).or(base.start_interval),
-        retries: own.retries.filter(|n| *n > 0).or(base.retries),
+        test: if custom.test.is_empty() { base.test } else { custom.test.clone() },
+        interval: non_zero(custom.interval).or(base.interval),
+        timeout: non_zero(custom.timeout).or(base.timeout),
+        start_period: non_zero(custom.start_period).or(base.start_period),
+        start_interval: non_zero(custom.start_interval).or(base.start_interval),
+        retries: custom.retries.filter(|n| *n > 0).or(base.retries),
     }
 }
 
@@ -105,16 +105,14 @@ pub fn signal(text: &str) -> Result<i32, String> {
 }
 
 /// Fails if the specification is invalid or asks for something that is not built.
-pub fn check(spec: &ContainerSpec) -> Result<(), String> {
+pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
     for device in &spec.devices {
-        if access(&device.access).is_none() {
-            let (letters, path) = (&device.access, device.source.display());
-            return Err(format!(
-                "invalid access {letters:?} to device {path}: want letters of rwm"
-            ));
+        if normalize_access(&device.access).is_none() {
+            let (mode, path) = (&device.access, device.source.display());
+            return Err(format!("invalid access {mode:?} to device {path}: want letters of rwm"));
         }
         let is_device = std::fs::metadata(&device.source)
-            .is_ok_and(|found| found.rdev() != 0 && !found.is_dir() && !found.is_file());
+            .is_ok_and(|meta| meta.rdev() != 0 && !meta.is_dir() && !meta.is_file());
         if !is_device {
             return Err(format!("{} is no device of this node", device.source.display()));
         }
@@ -155,9 +153,9 @@ pub fn check(spec: &ContainerSpec) -> Result<(), String> {
             return Err(format!("file target {target} must be an absolute path"));
         }
     }
-    const LEAST: u64 = 4 << 20;
+    const MIN_MEMORY: u64 = 4 << 20;
     match spec.resources.memory {
-        Some(memory) if memory < LEAST => {
+        Some(memory) if memory < MIN_MEMORY => {
             Err(format!("memory limit {memory} must be at least 4MiB"))
         }
         _ => Ok(()),
@@ -168,16 +166,16 @@ pub fn check(spec: &ContainerSpec) -> Result<(), String> {
 /// specification explicitly permits this.
 pub fn capabilities(spec: &ContainerSpec, devices_limited: bool) -> Result<Vec<String>, String> {
     if spec.privileged {
-        return Ok(profile::all_held());
+        return Ok(profile::available_capabilities());
     }
-    let mut kept = profile::capabilities(&spec.cap_add, &spec.cap_drop)?;
-    let asked = |name: &String| {
+    let mut caps = profile::capabilities(&spec.cap_add, &spec.cap_drop)?;
+    let grants_mknod = |name: &String| {
         matches!(name.to_ascii_uppercase().as_str(), "MKNOD" | "CAP_MKNOD" | "ALL" | "CAP_ALL")
     };
-    if !devices_limited && !spec.cap_add.iter().any(asked) {
-        kept.retain(|name| name != "CAP_MKNOD");
+    if !devices_limited && !spec.cap_add.iter().any(grants_mknod) {
+        caps.retain(|name| name != "CAP_MKNOD");
     }
-    Ok(kept)
+    Ok(caps)
 }
 
 #[cfg(test)]
@@ -195,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_that_does_not_exist_is_refused_whatever_number_it_has() {
+    fn rejects_unknown_and_out_of_range_signals() {
         assert_eq!(signal("SIGRTMIN+3"), Ok(libc::SIGRTMIN() + 3));
         assert_eq!(signal("rtmin"), Ok(libc::SIGRTMIN()));
         for text in ["RTMIN+2147483647", "RTMIN+31", "RTMIN-1", "RTMIN+x", "0", "65", "SIGNOT"] {
@@ -205,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_s_entrypoint_discards_the_image_s_command() {
+    fn spec_entrypoint_discards_image_command() {
         let mut spec = ContainerSpec::default();
         assert_eq!(args(&spec, &image()).unwrap(), ["/entry", "serve"]);
         spec.cmd = vec!["check".to_owned()];
@@ -218,29 +216,30 @@ mod tests {
     }
 
     #[test]
-    fn the_working_directory_is_that_of_the_spec_or_image_and_begins_at_the_root() {
-        let of = |asked: Option<&str>, working_dir: &str| {
-            let spec = ContainerSpec { workdir: asked.map(str::to_owned), ..Default::default() };
+    fn resolves_and_validates_workdir() {
+        let resolve = |requested: Option<&str>, working_dir: &str| {
+            let spec =
+                ContainerSpec { workdir: requested.map(str::to_owned), ..Default::default() };
             let working_dir = working_dir.to_owned();
             workdir(&spec, &ImageConfig { working_dir, ..ImageConfig::default() })
         };
-        assert_eq!(of(None, "").unwrap(), "/");
-        assert_eq!(of(None, "/app").unwrap(), "/app");
-        assert_eq!(of(Some("/srv"), "app").unwrap(), "/srv");
-        let error = of(None, "app/../x").unwrap_err();
+        assert_eq!(resolve(None, "").unwrap(), "/");
+        assert_eq!(resolve(None, "/app").unwrap(), "/app");
+        assert_eq!(resolve(Some("/srv"), "app").unwrap(), "/srv");
+        let error = resolve(None, "app/../x").unwrap_err();
         assert_eq!(error, "working directory \"app/../x\" must be an absolute path");
     }
 
     #[test]
-    fn variables_are_replaced_added_and_removed() {
-        let env_of = ["A=9", "B", "C=3"].map(str::to_owned).to_vec();
-        let spec = ContainerSpec { env: env_of, ..ContainerSpec::default() };
+    fn overrides_adds_and_unsets_variables() {
+        let overrides = ["A=9", "B", "C=3"].map(str::to_owned).to_vec();
+        let spec = ContainerSpec { env: overrides, ..ContainerSpec::default() };
         let env = env(&spec, &image(), "h");
         assert_eq!(env[1..], ["HOSTNAME=h", "A=9", "C=3"]);
     }
 
     #[test]
-    fn signals_have_names_and_numbers() {
+    fn parses_signal_names_and_numbers() {
         assert_eq!(signal("SIGTERM"), Ok(15));
         assert_eq!(signal("kill"), Ok(9));
         assert_eq!(signal("2"), Ok(2));
@@ -248,13 +247,13 @@ mod tests {
     }
 
     #[test]
-    fn a_device_is_one_of_the_node_s_and_has_a_file_in_dev() {
+    fn validates_device_source_target_and_access() {
         let device = |source: &str, target: &str, access: &str| {
             let access = access.to_owned();
             let (source, target, file) = (source.into(), target.into(), DeviceFile::default());
             let device = Device { source, target, access, file };
             let spec = ContainerSpec { devices: vec![device], ..ContainerSpec::default() };
-            check(&spec).err().unwrap_or_default()
+            validate(&spec).err().unwrap_or_default()
         };
         assert_eq!(device("/dev/null", "/dev/nothing", "rw"), "");
         assert!(device("/dev/null", "/dev/nothing", "x").contains("letters of rwm"));
@@ -263,10 +262,10 @@ mod tests {
     }
 
     #[test]
-    fn a_switched_off_health_check_is_none() {
+    fn disabled_healthcheck_resolves_to_none() {
         let test = vec!["NONE".to_owned()];
-        let own = Healthcheck { test, ..Healthcheck::default() };
-        let spec = ContainerSpec { healthcheck: Some(own), ..ContainerSpec::default() };
+        let custom = Healthcheck { test, ..Healthcheck::default() };
+        let spec = ContainerSpec { healthcheck: Some(custom), ..ContainerSpec::default() };
         assert_eq!(healthcheck(&spec, &image()), None);
     }
 }

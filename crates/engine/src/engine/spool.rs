@@ -10,26 +10,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
-use swarm_room::Level;
+use swarm_disk::Level;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
 use crate::log::LogStream;
 
 /// Bytes in memory: what a listener may be behind for a moment without an effect on the disk.
-const MEMORY_MAX: usize = 1 << 20;
+const MAX_MEMORY: usize = 1 << 20;
 /// How long the writer waits for a reader who is that far behind. One who reads all the time takes a piece much sooner, and the
 /// writer goes on at his pace; for others it goes on without them.
-const PATIENCE: Duration = Duration::from_millis(10);
+const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(10);
 /// Bytes in the file before those of each piece: its stream, and its length.
-const HEADER: usize = 5;
+const HEADER_LEN: usize = 5;
 /// A listener who is further behind is cut off: one that has stopped reading must not fill the disk.
-const BEHIND_MAX: u64 = 1 << 30;
+const MAX_BACKLOG: u64 = 1 << 30;
 /// Bytes that were read are given back to the disk in pieces of this size.
-const PUNCH: u64 = 16 << 20;
+const PUNCH_HOLE_SIZE: u64 = 16 << 20;
 
 /// Bytes of one stream.
-type Piece = (LogStream, Bytes);
+type Chunk = (LogStream, Bytes);
 
 /// A queue with one writer and one reader.
 #[derive(Default)]
@@ -38,16 +38,16 @@ pub struct Spool {
     /// Told after each change.
     changed: Notify,
     /// Told when the reader has taken a piece.
-    taken: Notify,
+    consumed: Notify,
 }
 
 #[derive(Default)]
 struct Queue {
-    memory: VecDeque<Piece>,
+    memory: VecDeque<Chunk>,
     bytes: usize,
     /// What came after all that is in memory.
     file: Option<Overflow>,
-    has_ended: bool,
+    is_closed: bool,
 }
 
 struct Overflow {
@@ -63,31 +63,31 @@ impl Spool {
     /// no more, because the writer must go on.
     pub async fn push(&self, dir: &Path, stream: LogStream, bytes: Bytes) -> bool {
         // If there is no room by then, the piece goes to the disk.
-        let _ = timeout(PATIENCE, self.until_room(bytes.len())).await;
-        let pushed = self.try_push(dir, stream, &bytes).await;
-        if let Err(error) = &pushed {
+        let _ = timeout(BACKPRESSURE_TIMEOUT, self.wait_for_capacity(bytes.len())).await;
+        let result = self.try_push(dir, stream, &bytes).await;
+        if let Err(error) = &result {
             tracing::warn!(%error, "cut off a listener who is too slow for a container's output");
-            self.end().await;
+            self.close().await;
         }
         self.changed.notify_one();
-        pushed.is_ok()
+        result.is_ok()
     }
 
     /// Waits for room in memory, unless the reader is so far behind that pieces go to the disk.
-    async fn until_room(&self, length: usize) {
+    async fn wait_for_capacity(&self, length: usize) {
         loop {
             let queue = self.queue.lock().await;
-            if queue.file.is_some() || queue.has_room(length) {
+            if queue.file.is_some() || queue.has_capacity(length) {
                 return;
             }
             drop(queue);
-            self.taken.notified().await;
+            self.consumed.notified().await;
         }
     }
 
     async fn try_push(&self, dir: &Path, stream: LogStream, bytes: &Bytes) -> io::Result<()> {
         let mut queue = self.queue.lock().await;
-        if queue.file.is_none() && queue.has_room(bytes.len()) {
+        if queue.file.is_none() && queue.has_capacity(bytes.len()) {
             queue.bytes += bytes.len();
             queue.memory.push_back((stream, bytes.clone()));
             return Ok(());
@@ -98,18 +98,18 @@ impl Spool {
             queue.file = Some(Overflow { file: Arc::new(file), read: 0, written: 0, punched: 0 });
         }
         let Some(overflow) = &mut queue.file else { return Ok(()) };
-        if overflow.written - overflow.read > BEHIND_MAX {
-            return Err(io::Error::other(format!("{BEHIND_MAX} bytes were not read yet")));
+        if overflow.written - overflow.read > MAX_BACKLOG {
+            return Err(io::Error::other(format!("{MAX_BACKLOG} bytes were not read yet")));
         }
-        let mut record = Vec::with_capacity(HEADER + bytes.len());
+        let mut record = Vec::with_capacity(HEADER_LEN + bytes.len());
         record.push(stream as u8);
         record.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
         record.extend_from_slice(bytes);
-        let (file, at, length) = (overflow.file.clone(), overflow.written, record.len() as u64);
+        let (file, offset, length) = (overflow.file.clone(), overflow.written, record.len() as u64);
         let dir = dir.to_owned();
         blocking(move || {
-            swarm_room::check(&dir, Level::Short).map_err(io::Error::other)?;
-            file.write_all_at(&record, at)
+            swarm_disk::check(&dir, Level::Critical).map_err(io::Error::other)?;
+            file.write_all_at(&record, offset)
         })
         .await?;
         overflow.written += length;
@@ -117,21 +117,21 @@ impl Spool {
     }
 
     /// Says that nothing more comes.
-    pub async fn end(&self) {
-        self.queue.lock().await.has_ended = true;
+    pub async fn close(&self) {
+        self.queue.lock().await.is_closed = true;
         self.changed.notify_one();
     }
 
     /// Waits for the next piece. `None` after the last one.
-    pub async fn next(&self) -> Option<Piece> {
+    pub async fn next(&self) -> Option<Chunk> {
         loop {
             {
                 let mut queue = self.queue.lock().await;
-                if let Some(piece) = queue.pop().await {
-                    self.taken.notify_one();
-                    return Some(piece);
+                if let Some(chunk) = queue.pop().await {
+                    self.consumed.notify_one();
+                    return Some(chunk);
                 }
-                if queue.has_ended {
+                if queue.is_closed {
                     return None;
                 }
             }
@@ -141,31 +141,31 @@ impl Spool {
 }
 
 impl Queue {
-    fn has_room(&self, length: usize) -> bool {
-        self.bytes + length <= MEMORY_MAX.max(length)
+    fn has_capacity(&self, length: usize) -> bool {
+        self.bytes + length <= MAX_MEMORY.max(length)
     }
 
-    async fn pop(&mut self) -> Option<Piece> {
-        if let Some(piece) = self.memory.pop_front() {
-            self.bytes -= piece.1.len();
-            return Some(piece);
+    async fn pop(&mut self) -> Option<Chunk> {
+        if let Some(chunk) = self.memory.pop_front() {
+            self.bytes -= chunk.1.len();
+            return Some(chunk);
         }
         let overflow = self.file.as_mut()?;
-        let (file, at) = (overflow.file.clone(), overflow.read);
+        let (file, offset) = (overflow.file.clone(), overflow.read);
         let read = blocking(move || {
-            let mut header = [0; HEADER];
-            file.read_exact_at(&mut header, at)?;
+            let mut header = [0; HEADER_LEN];
+            file.read_exact_at(&mut header, offset)?;
             let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
             let mut bytes = vec![0; length as usize];
-            file.read_exact_at(&mut bytes, at + HEADER as u64)?;
+            file.read_exact_at(&mut bytes, offset + HEADER_LEN as u64)?;
             let is_error = header[0] == LogStream::Stderr as u8;
             Ok((if is_error { LogStream::Stderr } else { LogStream::Stdout }, Bytes::from(bytes)))
         });
-        let piece = read.await;
-        overflow.read += piece.as_ref().map_or(0, |(_, bytes)| (HEADER + bytes.len()) as u64);
-        if overflow.read == overflow.written || piece.is_err() {
+        let chunk = read.await;
+        overflow.read += chunk.as_ref().map_or(0, |(_, bytes)| (HEADER_LEN + bytes.len()) as u64);
+        if overflow.read == overflow.written || chunk.is_err() {
             self.file = None;
-        } else if overflow.read - overflow.punched >= PUNCH {
+        } else if overflow.read - overflow.punched >= PUNCH_HOLE_SIZE {
             let (file, from, length) =
                 (overflow.file.clone(), overflow.punched, overflow.read - overflow.punched);
             overflow.punched = overflow.read;
@@ -174,7 +174,7 @@ impl Queue {
             let _ = blocking(move || Ok(fallocate(&*file, flags, from, length)?)).await;
         }
         // What the disk has lost cannot be given.
-        piece.ok()
+        chunk.ok()
     }
 }
 
@@ -189,31 +189,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_reader_who_comes_late_gets_all_in_its_order() {
+    async fn late_reader_receives_all_chunks_in_order() {
         let (dir, spool) = (tempfile::tempdir().unwrap(), Spool::default());
-        let piece = |n: u8| Bytes::from(vec![n; MEMORY_MAX / 4]);
+        let chunk = |n: u8| Bytes::from(vec![n; MAX_MEMORY / 4]);
         for n in 0..12 {
             let stream = if n % 2 == 0 { LogStream::Stdout } else { LogStream::Stderr };
-            assert!(spool.push(dir.path(), stream, piece(n)).await);
+            assert!(spool.push(dir.path(), stream, chunk(n)).await);
         }
         assert!(spool.queue.lock().await.file.is_some());
         for n in 0..12 {
             let (stream, bytes) = spool.next().await.unwrap();
-            assert_eq!((stream == LogStream::Stderr, bytes), (n % 2 == 1, piece(n)));
+            assert_eq!((stream == LogStream::Stderr, bytes), (n % 2 == 1, chunk(n)));
         }
         assert!(spool.queue.lock().await.file.is_none(), "it is in memory again");
-        assert!(spool.push(dir.path(), LogStream::Stdout, piece(99)).await);
-        spool.end().await;
-        assert_eq!((spool.next().await.unwrap().1, spool.next().await), (piece(99), None));
+        assert!(spool.push(dir.path(), LogStream::Stdout, chunk(99)).await);
+        spool.close().await;
+        assert_eq!((spool.next().await.unwrap().1, spool.next().await), (chunk(99), None));
     }
 
     #[tokio::test]
-    async fn a_reader_whose_output_cannot_be_kept_gets_what_came_before() {
+    async fn spill_failure_preserves_earlier_chunks() {
         let (dir, spool) = (tempfile::tempdir().unwrap(), Spool::default());
-        let piece = Bytes::from(vec![1; MEMORY_MAX]);
-        assert!(spool.push(dir.path(), LogStream::Stdout, piece.clone()).await);
+        let chunk = Bytes::from(vec![1; MAX_MEMORY]);
+        assert!(spool.push(dir.path(), LogStream::Stdout, chunk.clone()).await);
         let missing = dir.path().join("missing");
-        assert!(!spool.push(&missing, LogStream::Stdout, piece.clone()).await);
-        assert_eq!((spool.next().await.unwrap().1, spool.next().await), (piece, None));
+        assert!(!spool.push(&missing, LogStream::Stdout, chunk.clone()).await);
+        assert_eq!((spool.next().await.unwrap().1, spool.next().await), (chunk, None));
     }
 }

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use super::{Engine, blocking};
 use crate::cgroup::usage::{self, Usage};
-use crate::disk_usage::{size_of, turn};
+use crate::disk_usage::{scan_permit, size_of};
 use crate::{ContainerState, EngineError, NetworkMode};
 
 /// The traffic of a network interface.
@@ -48,31 +48,31 @@ impl Engine {
 
     /// Measures these containers, in their order. It is made for hundreds of them at a time.
     pub async fn samples(&self, containers: &[ContainerState]) -> Result<Vec<Sample>, EngineError> {
-        let place = |container: &ContainerState| {
+        let source = |container: &ContainerState| {
             let plan = container.plan();
             // The interfaces of the host are no container's.
-            let own = !matches!(plan.network, NetworkMode::Host);
-            (plan.cgroup.clone(), container.pid.filter(|_| own))
+            let has_netns = !matches!(plan.network, NetworkMode::Host);
+            (plan.cgroup.clone(), container.pid.filter(|_| has_netns))
         };
-        let places: Vec<_> = containers.iter().map(place).collect();
+        let sources: Vec<_> = containers.iter().map(source).collect();
         blocking(move || {
-            let basics = usage::basics(places.iter().map(|(cgroup, _)| cgroup.as_str()));
-            let sample = |((_, pid), basics): (&(_, Option<i32>), usage::Basics)| {
-                let (received, sent) = pid.map_or((0, 0), |pid| bytes_of(&traffic_of(pid)));
+            let basics = usage::basic_usage(sources.iter().map(|(cgroup, _)| cgroup.as_str()));
+            let sample = |((_, pid), basics): (&(_, Option<i32>), usage::BasicUsage)| {
+                let (received, sent) = pid.map_or((0, 0), |pid| total_bytes(&read_traffic(pid)));
                 Sample { cpu: basics.cpu, memory: basics.memory, received, sent }
             };
-            Ok(places.iter().zip(basics).map(sample).collect())
+            Ok(sources.iter().zip(basics).map(sample).collect())
         })
         .await
     }
 
     /// The disk space of the files that the container has changed, in bytes. Volumes do not count.
-    pub async fn written(&self, id: &str) -> Result<u64, EngineError> {
+    pub async fn writable_layer_size(&self, id: &str) -> Result<u64, EngineError> {
         let upper = self.entry(id)?.record().plan.dir.join("upper");
-        let turn = turn().await;
+        let permit = scan_permit().await;
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
-            let _turn = turn;
+            let _permit = permit;
             size_of(&upper).map_err(EngineError::io("measure a container"))
         })
         .await
@@ -86,11 +86,11 @@ impl Engine {
 
     /// The container that a process of the host belongs to, by its cgroups, which it cannot leave. Fails if the process has
     /// ended.
-    pub async fn container_of(&self, pid: i32) -> io::Result<Option<ContainerState>> {
+    pub async fn find_by_pid(&self, pid: i32) -> io::Result<Option<ContainerState>> {
         let groups = tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await?;
         // Linux shows one that ends as if it were in no group. This is asked last, as nothing that ends comes back.
         let stat = tokio::fs::read_to_string(format!("/proc/{pid}/stat")).await?;
-        if is_ending(&stat) {
+        if is_exiting(&stat) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let table = self.table();
@@ -101,38 +101,38 @@ impl Engine {
     /// The traffic of the container's network interfaces by their names. Empty if it does not run.
     pub async fn traffic(&self, id: &str) -> Result<BTreeMap<String, Traffic>, EngineError> {
         let Some(pid) = self.entry(id)?.live().pid else { return Ok(BTreeMap::new()) };
-        blocking(move || Ok(traffic_of(pid))).await
+        blocking(move || Ok(read_traffic(pid))).await
     }
 }
 
 /// The traffic of the network interfaces that a process sees, by their names. Empty if it has ended. Blocks.
-pub fn traffic_of(pid: i32) -> BTreeMap<String, Traffic> {
+pub fn read_traffic(pid: i32) -> BTreeMap<String, Traffic> {
     let text = fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
-    text.lines().filter_map(interface).collect()
+    text.lines().filter_map(parse_interface).collect()
 }
 
 /// Bytes that were received and sent, without those that a container sends to itself.
-fn bytes_of(interfaces: &BTreeMap<String, Traffic>) -> (u64, u64) {
-    let others = interfaces.iter().filter(|(name, _)| *name != "lo");
-    others.fold((0, 0), |(received, sent), (_, traffic)| {
+fn total_bytes(interfaces: &BTreeMap<String, Traffic>) -> (u64, u64) {
+    let external = interfaces.iter().filter(|(name, _)| *name != "lo");
+    external.fold((0, 0), |(received, sent), (_, traffic)| {
         (received + traffic.received.bytes, sent + traffic.sent.bytes)
     })
 }
 
 /// Whether a process has begun to end, by its `/proc/PID/stat`: the flags are the seventh field after its name in brackets.
-fn is_ending(stat: &str) -> bool {
+fn is_exiting(stat: &str) -> bool {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let flags = fields.split_whitespace().nth(6).and_then(|flags| flags.parse::<u32>().ok());
     flags.is_none_or(|flags| flags & PF_EXITING != 0)
 }
 
 /// Parses `eth0: 1 2 3 4 …`. Each direction has eight numbers, which begin with bytes, packets, errors and drops.
-fn interface(line: &str) -> Option<(String, Traffic)> {
+fn parse_interface(line: &str) -> Option<(String, Traffic)> {
     let (name, numbers) = line.split_once(':')?;
     let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|n| n.parse().ok()).collect();
     let (received, sent) = numbers.split_at_checked(8)?;
-    let counters = |of: &[u64]| {
-        let [bytes, packets, errors, dropped, ..] = *of else { return None };
+    let counters = |values: &[u64]| {
+        let [bytes, packets, errors, dropped, ..] = *values else { return None };
         Some(Counters { bytes, packets, errors, dropped })
     };
     let traffic = Traffic { received: counters(received)?, sent: counters(sent)? };
@@ -144,22 +144,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_ends_is_known_by_its_flags() {
+    fn detects_exiting_process_from_flags() {
         let stat = |flags: u32| format!("7 (a) b) S 1 7 7 0 -1 {flags} 0 0 0");
-        assert!(!is_ending(&stat(0x0040_0000)) && is_ending(&stat(0x0040_0004)));
-        assert!(is_ending(""));
-        let own = std::fs::read_to_string("/proc/self/stat").unwrap();
-        assert!(!is_ending(&own));
+        assert!(!is_exiting(&stat(0x0040_0000)) && is_exiting(&stat(0x0040_0004)));
+        assert!(is_exiting(""));
+        let current = std::fs::read_to_string("/proc/self/stat").unwrap();
+        assert!(!is_exiting(&current));
     }
 
     #[test]
-    fn an_interface_has_numbers_for_each_direction() {
-        let (name, traffic) = interface("  eth0: 10 2 0 1 0 0 0 0 20 3 4 0 0 0 0 0").unwrap();
+    fn parses_interface_counters() {
+        let (name, traffic) = parse_interface("  eth0: 10 2 0 1 0 0 0 0 20 3 4 0 0 0 0 0").unwrap();
         assert_eq!(
             (name.as_str(), traffic.received.bytes, traffic.received.dropped),
             ("eth0", 10, 1)
         );
         assert_eq!((traffic.sent.bytes, traffic.sent.errors), (20, 4));
-        assert_eq!(interface(" face |bytes    packets errs drop"), None);
+        assert_eq!(parse_interface(" face |bytes    packets errs drop"), None);
     }
 }

@@ -17,27 +17,27 @@ use tar::EntryType;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::blobs::{MAX_BLOB, Staged};
+use super::blobs::{MAX_BLOB, StagedBlob};
 use super::compression::{self, Compression};
 use super::config::ConfigFile;
 use super::digest::{self, HashingReader};
 use super::entries;
-use super::error::{Doing, ImageError, Result};
-use super::json::{MAX_JSON, json};
+use super::error::{ImageError, IoContext, Result};
+use super::json::{MAX_JSON, parse_json};
 use super::{ImageStore, Inner, Names};
 use crate::excerpt::excerpt;
 
 /// Most files of an archive. Real archives have far fewer.
 const MAX_FILES: usize = 20_000;
 /// Bytes of the longest name in an archive: the kernel's limit for paths.
-const MAX_NAME: usize = 4096;
+const MAX_NAME_LEN: usize = 4096;
 /// Most images of an archive, and most names in it.
 const MAX_IMAGES: usize = 1000;
 /// Most links that lead to one file.
-const MAX_HOPS: usize = 8;
+const MAX_LINK_HOPS: usize = 8;
 /// Most bytes of documents that are read for one archive: all of its names may lead to the same large ones. Those of real
 /// archives have some megabytes in all.
-const MAX_READ: u64 = 256 << 20;
+const MAX_DOCUMENT_BYTES: u64 = 256 << 20;
 /// Documents that are parsed. They are kept in memory.
 const DOCUMENTS: [&str; 3] = ["manifest.json", "index.json", "oci-layout"];
 
@@ -64,8 +64,8 @@ impl ImageStore {
         with_names: bool,
     ) -> Result<Vec<LoadedImage>> {
         let inner = self.inner.clone();
-        let contents = super::blocking(move || Contents::read(&inner, archive)).await?;
-        self.change(move |inner| contents.load(inner, with_names)).await
+        let contents = super::blocking(move || ArchiveContents::read(&inner, archive)).await?;
+        self.with_catalog_lock(move |inner| contents.load(inner, with_names)).await
     }
 
     /// Does the same as [`Self::load`] with an asynchronous stream. Unless `with_names` is set, the names in the archive are
@@ -81,36 +81,36 @@ impl ImageStore {
 
 /// The entries of an archive by their names.
 #[derive(Default)]
-struct Contents {
+struct ArchiveContents {
     documents: BTreeMap<String, Vec<u8>>,
-    files: HashMap<String, Staged>,
+    files: HashMap<String, StagedBlob>,
     links: HashMap<String, String>,
 }
 
-impl Contents {
+impl ArchiveContents {
     fn read(inner: &Inner, archive: impl Read) -> Result<Self> {
         let malformed = |e| entries::malformed("image archive", &e);
-        let plain = compression::any(archive).map_err(malformed)?;
+        let plain = compression::decompress_any(archive).map_err(malformed)?;
         let (mut contents, mut count) = (Self::default(), 0);
-        entries::each(plain, "image archive", |entry| {
+        entries::for_each(plain, "image archive", |entry| {
             count += 1;
             if count > MAX_FILES {
-                let what = "the number of files in the image archive".to_owned();
-                return Err(ImageError::OverLimit { what, limit: MAX_FILES as u64 });
+                let subject = "the number of files in the image archive".to_owned();
+                return Err(ImageError::LimitExceeded { subject, limit: MAX_FILES as u64 });
             }
-            let name = normal(&text(&entry.path_bytes())?);
-            let target = entry.link_name_bytes().map(|target| text(&target)).transpose()?;
+            let name = normalize(&entry_name(&entry.path_bytes())?);
+            let target = entry.link_name_bytes().map(|target| entry_name(&target)).transpose()?;
             match entry.header().entry_type() {
                 EntryType::Regular | EntryType::Continuous => {
-                    contents.take(inner, name, entry)?;
+                    contents.add_file(inner, name, entry)?;
                 }
                 EntryType::Symlink => {
-                    let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
-                    let target = format!("{folder}/{}", target.unwrap_or_default());
-                    contents.links.insert(name, normal(&target));
+                    let dir = name.rsplit_once('/').map_or("", |(dir, _)| dir);
+                    let target = format!("{dir}/{}", target.unwrap_or_default());
+                    contents.links.insert(name, normalize(&target));
                 }
                 EntryType::Link => {
-                    contents.links.insert(name, normal(&target.unwrap_or_default()));
+                    contents.links.insert(name, normalize(&target.unwrap_or_default()));
                 }
                 _ => {}
             }
@@ -119,17 +119,20 @@ impl Contents {
         Ok(contents)
     }
 
-    fn take(&mut self, inner: &Inner, name: String, content: &mut impl Read) -> Result<()> {
-        let what = format!("\"{}\" of the image archive", excerpt(&name));
+    fn add_file(&mut self, inner: &Inner, name: String, content: &mut impl Read) -> Result<()> {
+        let subject = format!("\"{}\" of the image archive", excerpt(&name));
         if DOCUMENTS.contains(&name.as_str()) {
             let mut bytes = Vec::new();
-            content.take(MAX_JSON + 1).read_to_end(&mut bytes).doing(|| format!("read {what}"))?;
+            content
+                .take(MAX_JSON + 1)
+                .read_to_end(&mut bytes)
+                .context(|| format!("read {subject}"))?;
             if bytes.len() as u64 > MAX_JSON {
-                return Err(ImageError::OverLimit { what, limit: MAX_JSON });
+                return Err(ImageError::LimitExceeded { subject, limit: MAX_JSON });
             }
             self.documents.insert(name, bytes);
         } else {
-            let staged = inner.blobs.stage(content, &what)?;
+            let staged = inner.blobs.stage(content, &subject)?;
             self.files.insert(name, staged);
         }
         Ok(())
@@ -153,15 +156,15 @@ impl Contents {
             let names = if with_names { names } else { Names::default() };
             check_count("the number of names of an image", names.tags.len())?;
             let image = inner.record(&digest, &names)?;
-            let one = |reference| LoadedImage {
+            let to_loaded = |reference| LoadedImage {
                 reference,
                 digest: image.digest.clone(),
                 id: image.id.clone(),
             };
             if names.tags.is_empty() {
-                loaded.push(one(None));
+                loaded.push(to_loaded(None));
             } else {
-                loaded.extend(names.tags.into_iter().map(|tag| one(Some(tag))));
+                loaded.extend(names.tags.into_iter().map(|tag| to_loaded(Some(tag))));
             }
         }
         Ok(loaded)
@@ -169,13 +172,13 @@ impl Contents {
 
     /// Parses a document, which must be in the archive.
     fn document<T: for<'de> serde::Deserialize<'de>>(&self, name: &str) -> Result<T> {
-        json(self.documents.get(name).map(Vec::as_slice).unwrap_or_default(), name)
+        parse_json(self.documents.get(name).map(Vec::as_slice).unwrap_or_default(), name)
     }
 
     /// Follows links from `name` to the name of a file.
-    fn follow(&self, name: &str) -> Result<String> {
-        let mut name = normal(name);
-        for _ in 0..MAX_HOPS {
+    fn resolve_links(&self, name: &str) -> Result<String> {
+        let mut name = normalize(name);
+        for _ in 0..MAX_LINK_HOPS {
             match self.links.get(&name) {
                 Some(target) => name.clone_from(target),
                 None => return Ok(name),
@@ -186,33 +189,33 @@ impl Contents {
     }
 
     /// Moves a file into the content store, unless that was done before.
-    fn keep(&mut self, inner: &Inner, name: &str) -> Result<(String, u64)> {
-        let name = self.follow(name)?;
+    fn store_file(&mut self, inner: &Inner, name: &str) -> Result<(String, u64)> {
+        let name = self.resolve_links(name)?;
         let staged = self.files.remove(&name).ok_or_else(|| {
             let name = excerpt(&name);
             ImageError::Invalid(format!("the image archive lacks \"{name}\", which it refers to"))
         })?;
-        inner.blobs.keep(staged)
+        inner.blobs.commit(staged)
     }
 }
 
 /// Reads documents that the store has kept, until they are too many.
-struct Reader<'a> {
+struct DocumentReader<'a> {
     inner: &'a Inner,
-    left: u64,
+    remaining: u64,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> DocumentReader<'a> {
     fn new(inner: &'a Inner) -> Self {
-        Self { inner, left: MAX_READ }
+        Self { inner, remaining: MAX_DOCUMENT_BYTES }
     }
 
     fn read(&mut self, digest: &str) -> Result<Vec<u8>> {
         let bytes = self.inner.blobs.read_json(digest)?;
-        let left = self.left.checked_sub(bytes.len() as u64);
-        self.left = left.ok_or_else(|| {
-            let what = "the length of all documents of the image archive".to_owned();
-            ImageError::OverLimit { what, limit: MAX_READ }
+        let remaining = self.remaining.checked_sub(bytes.len() as u64);
+        self.remaining = remaining.ok_or_else(|| {
+            let subject = "the length of all documents of the image archive".to_owned();
+            ImageError::LimitExceeded { subject, limit: MAX_DOCUMENT_BYTES }
         })?;
         Ok(bytes)
     }
@@ -220,14 +223,14 @@ impl<'a> Reader<'a> {
 
 /// What layers were found to hold, by their digests: the digest of the uncompressed content, and how it is compressed. Images
 /// of one archive may share layers, each of which takes long to read.
-type Examined = HashMap<String, (String, Compression)>;
+type LayerInfoCache = HashMap<String, (String, Compression)>;
 
 /// Checks that each layer is what the configuration says, and tells how each is compressed.
 fn check_layers(
     inner: &Inner,
     config: &ConfigFile,
     layers: &[String],
-    examined: &mut Examined,
+    layer_cache: &mut LayerInfoCache,
 ) -> Result<Vec<Compression>> {
     let diff_ids = &config.rootfs.diff_ids;
     if diff_ids.len() != layers.len() {
@@ -239,44 +242,45 @@ fn check_layers(
     }
     let mut compressions = Vec::with_capacity(layers.len());
     for (digest, diff_id) in layers.iter().zip(diff_ids) {
-        let (actual, compression) = match examined.get(digest) {
-            Some(known) => known.clone(),
-            None => examine(inner, digest)?,
+        let (actual, compression) = match layer_cache.get(digest) {
+            Some(cached) => cached.clone(),
+            None => inspect_layer(inner, digest)?,
         };
         super::blobs::verify(&format!("the uncompressed layer {digest}"), diff_id, &actual)?;
-        examined.insert(digest.clone(), (actual, compression));
+        layer_cache.insert(digest.clone(), (actual, compression));
         compressions.push(compression);
     }
     Ok(compressions)
 }
 
-fn examine(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
-    let doing = || format!("read layer {digest}");
+fn inspect_layer(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
+    let context = || format!("read layer {digest}");
     let (file, _) = inner.blobs.open_blob(digest)?;
-    let (plain, compression) = compression::plain(file).doing(doing)?;
+    let (plain, compression) = compression::decompress(file).context(context)?;
     let actual = match compression {
         Compression::None => digest.to_owned(),
-        _ => HashingReader::new(plain, MAX_BLOB).finish().doing(doing)?.0,
+        _ => HashingReader::new(plain, MAX_BLOB).finish().context(context)?.0,
     };
     Ok((actual, compression))
 }
 
 /// Checks the length of a name from the archive.
-fn text(raw: &[u8]) -> Result<String> {
-    if raw.len() > MAX_NAME {
-        let what = format!("the length of the name \"{}\" in the image archive", excerpt(raw));
-        return Err(ImageError::OverLimit { what, limit: MAX_NAME as u64 });
+fn entry_name(raw: &[u8]) -> Result<String> {
+    if raw.len() > MAX_NAME_LEN {
+        let subject = format!("the length of the name \"{}\" in the image archive", excerpt(raw));
+        return Err(ImageError::LimitExceeded { subject, limit: MAX_NAME_LEN as u64 });
     }
     Ok(String::from_utf8_lossy(raw).into_owned())
 }
 
-fn check_count(what: &str, count: usize) -> Result<()> {
-    let over = || ImageError::OverLimit { what: what.to_owned(), limit: MAX_IMAGES as u64 };
-    if count > MAX_IMAGES { Err(over()) } else { Ok(()) }
+fn check_count(subject: &str, count: usize) -> Result<()> {
+    let over_limit =
+        || ImageError::LimitExceeded { subject: subject.to_owned(), limit: MAX_IMAGES as u64 };
+    if count > MAX_IMAGES { Err(over_limit()) } else { Ok(()) }
 }
 
 /// Removes `.`, `..` and doubled slashes from a name. The result is a key of a map, never a path on the disk.
-fn normal(name: &str) -> String {
+fn normalize(name: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in name.split('/') {
         match part {
@@ -290,11 +294,11 @@ fn normal(name: &str) -> String {
 
 /// The name that a blob has in the archive.
 fn blob_name(digest: &str) -> Result<String> {
-    Ok(format!("blobs/sha256/{}", digest::hex_of(digest)?))
+    Ok(format!("blobs/sha256/{}", digest::hex_part(digest)?))
 }
 
 /// An image and the names it gets.
-type Found = (String, Names);
+type NamedManifest = (String, Names);
 
 #[cfg(test)]
 mod tests {
@@ -302,10 +306,10 @@ mod tests {
     use crate::image::tests::fixture::store;
 
     #[tokio::test]
-    async fn a_large_document_is_not_read_for_each_of_a_thousand_names() {
+    async fn limits_total_size_of_documents_read() {
         let (_dir, store) = store().await;
         let (digest, _) = store.inner.blobs.put_bytes(&[b' '; 1000]).unwrap();
-        let mut reader = Reader { inner: &store.inner, left: 2500 };
+        let mut reader = DocumentReader { inner: &store.inner, remaining: 2500 };
         let errors: Vec<_> = (0..1000).filter_map(|_| reader.read(&digest).err()).collect();
         assert_eq!(errors.len(), 998);
         assert!(errors[0].to_string().starts_with("the length of all documents"), "{}", errors[0]);

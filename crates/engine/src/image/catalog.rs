@@ -13,8 +13,8 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::digest;
-use super::error::{Doing, ImageError, Result};
-use super::json::json;
+use super::error::{ImageError, IoContext, Result};
+use super::json::parse_json;
 use super::reference::Reference;
 
 /// Minimum length of an id prefix that selects an untagged image which an operator supplied. An operator could otherwise search
@@ -44,13 +44,13 @@ pub(super) struct Record {
 
 impl Record {
     /// Digests among the names, which may be those of indexes.
-    pub(super) fn pinned(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn pinned_digests(&self) -> impl Iterator<Item = &str> {
         self.digests.iter().filter_map(|name| name.split_once('@')).map(|(_, digest)| digest)
     }
 
     /// Returns whether this is the digest of its manifest, or of an index that it was pulled through.
     pub(super) fn has_digest(&self, digest: &str) -> bool {
-        self.digest == digest || self.pinned().any(|pinned| pinned == digest)
+        self.digest == digest || self.pinned_digests().any(|pinned| pinned == digest)
     }
 }
 
@@ -76,19 +76,19 @@ pub(super) struct Records {
 
 impl Records {
     /// Finds an image by name, by `name@digest`, by digest or id, or by the beginning of an id.
-    pub(super) fn find(&self, text: &str) -> Result<&Record> {
-        let not_found = || ImageError::NotFound(text.to_owned());
-        if text.starts_with("sha256:") {
-            let exact = self.images.iter().find(|image| image.id == text || image.has_digest(text));
-            return exact.map_or_else(|| self.find_prefix(text), Ok);
+    pub(super) fn find(&self, name: &str) -> Result<&Record> {
+        let not_found = || ImageError::NotFound(name.to_owned());
+        if name.starts_with("sha256:") {
+            let exact = self.images.iter().find(|image| image.id == name || image.has_digest(name));
+            return exact.map_or_else(|| self.find_prefix(name), Ok);
         }
-        match Reference::parse(text) {
+        match Reference::parse(name) {
             Ok(Reference { digest: Some(digest), .. }) => {
                 self.images.iter().find(|image| image.has_digest(&digest)).ok_or_else(not_found)
             }
             Ok(reference) => match self.find_tag(&reference.familiar()) {
                 Some(image) => Ok(image),
-                None => self.find_prefix(text),
+                None => self.find_prefix(name),
             },
             Err(error) => Err(error),
         }
@@ -99,22 +99,23 @@ impl Records {
         self.images.iter().find(|image| image.tags.contains(familiar))
     }
 
-    fn find_prefix(&self, text: &str) -> Result<&Record> {
-        let prefix = text.strip_prefix("sha256:").unwrap_or(text);
-        let begins = |digest: &str| digest::hex_of(digest).is_ok_and(|hex| hex.starts_with(prefix));
-        let is_short = text.len() < MIN_UNTRUSTED_PREFIX && prefix == text;
-        let fits = |image: &&Record| {
+    fn find_prefix(&self, name: &str) -> Result<&Record> {
+        let prefix = name.strip_prefix("sha256:").unwrap_or(name);
+        let has_prefix =
+            |digest: &str| digest::hex_part(digest).is_ok_and(|hex| hex.starts_with(prefix));
+        let is_short = name.len() < MIN_UNTRUSTED_PREFIX && prefix == name;
+        let is_match = |image: &&Record| {
             let is_untrusted = image.tags.is_empty() && !image.stacks.is_empty();
-            !(is_short && is_untrusted) && (begins(&image.id) || begins(&image.digest))
+            !(is_short && is_untrusted) && (has_prefix(&image.id) || has_prefix(&image.digest))
         };
-        let usable = !prefix.is_empty() && digest::is_hex(prefix);
-        let mut found = self.images.iter().filter(fits).filter(|_| usable);
-        let first = found.next().ok_or_else(|| ImageError::NotFound(text.to_owned()))?;
+        let is_valid = !prefix.is_empty() && digest::is_hex(prefix);
+        let mut candidates = self.images.iter().filter(is_match).filter(|_| is_valid);
+        let first = candidates.next().ok_or_else(|| ImageError::NotFound(name.to_owned()))?;
         // One configuration may have several manifests: compressed and not, say.
-        match found.find(|other| other.id != first.id) {
+        match candidates.find(|other| other.id != first.id) {
             None => Ok(first),
             Some(second) => Err(ImageError::Ambiguous {
-                prefix: text.to_owned(),
+                prefix: name.to_owned(),
                 first: first.id.clone(),
                 second: second.id.clone(),
             }),
@@ -131,18 +132,18 @@ impl Records {
             image.tags.retain(|tag| !new.tags.contains(tag));
         }
         self.lists.retain(|tag, _| !new.tags.contains(tag));
-        let at = self.images.iter().position(|image| image.digest == new.digest);
-        let at = at.unwrap_or(self.images.len());
-        if let Some(known) = self.images.get_mut(at) {
-            new.tags.append(&mut known.tags);
-            new.digests.append(&mut known.digests);
-            new.former_repositories.append(&mut known.former_repositories);
-            new.stacks.append(&mut known.stacks);
-            *known = new;
+        let index = self.images.iter().position(|image| image.digest == new.digest);
+        let index = index.unwrap_or(self.images.len());
+        if let Some(existing) = self.images.get_mut(index) {
+            new.tags.append(&mut existing.tags);
+            new.digests.append(&mut existing.digests);
+            new.former_repositories.append(&mut existing.former_repositories);
+            new.stacks.append(&mut existing.stacks);
+            *existing = new;
         } else {
             self.images.push(new);
         }
-        &self.images[at]
+        &self.images[index]
     }
 }
 
@@ -159,10 +160,10 @@ impl Catalog {
         let path = root.join("images.json");
         let records = match fs::read(&path) {
             Ok(bytes) => {
-                json(&bytes, "list of images").or_else(|error| set_aside(&path, &error))?
+                parse_json(&bytes, "list of images").or_else(|error| quarantine(&path, &error))?
             }
             Err(e) if e.kind() == ErrorKind::NotFound => Records::default(),
-            Err(e) => return Err(e).doing(|| format!("read {}", path.display())),
+            Err(e) => return Err(e).context(|| format!("read {}", path.display())),
         };
         Ok(Self { path, current: RwLock::new(Arc::new(records)) })
     }
@@ -179,19 +180,19 @@ impl Catalog {
 
     /// Makes `records` durable, then visible. Callers change them one at a time.
     pub(super) fn publish(&self, records: Records) -> Result<()> {
-        let doing = || format!("write {}", self.path.display());
+        let context = || format!("write {}", self.path.display());
         let bytes = serde_json::to_vec_pretty(&records)
             .map_err(|e| ImageError::Invalid(format!("image records: {e}")))?;
-        swarm_room::save(&self.path, 0o600, &bytes).doing(doing)?;
+        swarm_disk::write_atomic(&self.path, 0o600, &bytes).context(context)?;
         *self.current.write() = Arc::new(records);
         Ok(())
     }
 }
 
-fn set_aside(path: &Path, error: &ImageError) -> Result<Records> {
-    let damaged = path.with_extension("damaged");
+fn quarantine(path: &Path, error: &ImageError) -> Result<Records> {
+    let quarantine_path = path.with_extension("damaged");
     tracing::warn!(%error, "{} is damaged and was set aside", path.display());
-    swarm_room::rename(path, &damaged).doing(|| format!("rename {}", path.display()))?;
+    swarm_disk::rename(path, &quarantine_path).context(|| format!("rename {}", path.display()))?;
     Ok(Records::default())
 }
 
@@ -201,15 +202,15 @@ mod tests {
 
     fn record(seed: &str, tags: &[&str]) -> Record {
         Record {
-            digest: digest::of_bytes(format!("m{seed}").as_bytes()),
-            id: digest::of_bytes(format!("c{seed}").as_bytes()),
+            digest: digest::from_bytes(format!("m{seed}").as_bytes()),
+            id: digest::from_bytes(format!("c{seed}").as_bytes()),
             tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
             ..Record::default()
         }
     }
 
     #[test]
-    fn image_supplied_by_an_operator_does_not_match_a_short_name() {
+    fn operator_image_does_not_match_short_prefix() {
         let id = format!("sha256:db{}", "0".repeat(62));
         let mut records = Records::default();
         records.add(Record { id: id.clone(), stacks: ["shop".into()].into(), ..record("1", &[]) });
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_belongs_to_the_image_that_got_it_last() {
+    fn tag_moves_to_most_recent_image() {
         let mut records = Records::default();
         records.add(record("1", &["web:1", "web:latest"]));
         records.add(record("2", &["web:latest"]));
@@ -229,22 +230,22 @@ mod tests {
     }
 
     #[test]
-    fn images_are_found_by_name_digest_id_and_prefix() {
+    fn finds_by_name_digest_id_and_prefix() {
         let mut records = Records::default();
-        let one = record("1", &["web:1"]);
-        records.add(one.clone());
-        let hex = one.id.strip_prefix("sha256:").unwrap();
+        let image = record("1", &["web:1"]);
+        records.add(image.clone());
+        let hex = image.id.strip_prefix("sha256:").unwrap();
         for text in [
             "web:1",
             "docker.io/library/web:1",
-            &one.id,
-            &one.digest,
+            &image.id,
+            &image.digest,
             hex,
             &hex[..6],
-            &format!("web@{}", one.digest),
-            &format!("other.example/web:9@{}", one.digest),
+            &format!("web@{}", image.digest),
+            &format!("other.example/web:9@{}", image.digest),
         ] {
-            assert_eq!(records.find(text).unwrap(), &one, "{text}");
+            assert_eq!(records.find(text).unwrap(), &image, "{text}");
         }
         assert_eq!(records.find("nope").unwrap_err().to_string(), "image not found: nope");
         assert!(matches!(records.find("web@x"), Err(ImageError::InvalidReference { .. })));
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ambiguous_prefix_names_two_of_the_images() {
+    fn rejects_ambiguous_prefix() {
         let mut records = Records::default();
         for n in 0..40 {
             records.add(record(&n.to_string(), &[]));

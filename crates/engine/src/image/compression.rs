@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use super::manifest::{LAYER, LAYER_GZIP, LAYER_ZSTD};
 
 /// Bytes that are read at a time.
-const BUFFER: usize = 128 * 1024;
+const BUFFER_SIZE: usize = 128 * 1024;
 
 /// Largest window of a zstd stream, as a power of two: it is kept in memory. The strongest levels of the zstd tool use it.
 const ZSTD_WINDOW_LOG: u32 = 27;
@@ -46,23 +46,23 @@ impl Compression {
 }
 
 /// Decompresses what people have packed in any usual way. Layers have fewer.
-pub(super) fn any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut reader = BufReader::with_capacity(BUFFER, reader);
+pub(super) fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     Ok(match reader.fill_buf()? {
         [b'B', b'Z', b'h', ..] => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => {
             Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, XZ_MEMORY_KIB))
         }
-        _ => plain(reader)?.0,
+        _ => decompress(reader)?.0,
     })
 }
 
 /// Leaves alone what layers may be compressed with, and decompresses what else people have packed.
 pub(super) fn as_layer<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut reader = BufReader::with_capacity(BUFFER, reader);
+    let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     match Compression::detect(reader.fill_buf()?) {
         Ok(_) => Ok(Box::new(reader)),
-        Err(_) => any(reader),
+        Err(_) => decompress_any(reader),
     }
 }
 
@@ -72,10 +72,12 @@ fn unsupported(name: &str) -> io::Error {
 }
 
 /// Decompresses `reader`, and tells how it was compressed.
-pub(super) fn plain<'a>(reader: impl Read + 'a) -> io::Result<(Box<dyn Read + 'a>, Compression)> {
-    let mut reader = BufReader::with_capacity(BUFFER, reader);
+pub(super) fn decompress<'a>(
+    reader: impl Read + 'a,
+) -> io::Result<(Box<dyn Read + 'a>, Compression)> {
+    let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     let compression = Compression::detect(reader.fill_buf()?)?;
-    let plain: Box<dyn Read + 'a> = match compression {
+    let decoded: Box<dyn Read + 'a> = match compression {
         Compression::None => Box::new(reader),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(reader)),
         Compression::Zstd => {
@@ -84,5 +86,5 @@ pub(super) fn plain<'a>(reader: impl Read + 'a) -> io::Result<(Box<dyn Read + 'a
             Box::new(decoder)
         }
     };
-    Ok((plain, compression))
+    Ok((decoded, compression))
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::digest;
 use super::error::Result;
-use super::json::json;
+use super::json::parse_json;
 
 /// The defaults for containers of an image. A missing field and an empty one mean the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,9 +112,9 @@ pub(super) struct RootFs {
 
 impl ConfigFile {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let config: Self = json(bytes, "image configuration")?;
+        let config: Self = parse_json(bytes, "image configuration")?;
         for diff_id in &config.rootfs.diff_ids {
-            digest::hex_of(diff_id)?;
+            digest::hex_part(diff_id)?;
         }
         limits::check(&config.config)?;
         limits::check_platform(&config)?;
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nulls_in_a_configuration_mean_absent() {
+    fn null_config_fields_use_defaults() {
         let config: ImageConfig =
             serde_json::from_str(r#"{"Cmd":null,"Env":["A=1"],"Volumes":null,"User":null}"#)
                 .unwrap();

@@ -4,25 +4,25 @@ use std::io::{self, PipeReader, PipeWriter, Read};
 use std::sync::{Arc, Weak};
 use std::thread;
 
-use super::blobs::Staged;
+use super::blobs::StagedBlob;
 use super::config::{ConfigFile, History};
-use super::error::{Doing, ImageError, Result};
+use super::error::{ImageError, IoContext, Result};
 use super::manifest::{Descriptor, Image, LAYER};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
 
 /// Bytes of an archive without entries.
-const EMPTY_ARCHIVE: u64 = 1024;
+const EMPTY_ARCHIVE_SIZE: u64 = 1024;
 
 /// Reads for as long as somebody wishes for the result. A build may be given up while it writes the holes of a huge file.
-struct Wished {
+struct CancellableReader {
     reader: PipeReader,
-    wished: Weak<()>,
+    alive: Weak<()>,
 }
 
-impl Read for Wished {
+impl Read for CancellableReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        match self.wished.strong_count() {
+        match self.alive.strong_count() {
             0 => Err(io::Error::other("nobody waits for them any more")),
             _ => self.reader.read(buf),
         }
@@ -36,13 +36,13 @@ impl ImageStore {
         &self,
         parent: &Image,
         new: NewImage,
-        made_by: String,
+        created_by: String,
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Image> {
         let names = new.names()?;
         let (inner, parent) = (self.inner.clone(), parent.clone());
-        let made = super::blocking(move || inner.derive(&parent, new, made_by, write)).await?;
-        self.change(move |inner| inner.record(&made, &names)).await
+        let digest = super::blocking(move || inner.derive(&parent, new, created_by, write)).await?;
+        self.with_catalog_lock(move |inner| inner.record(&digest, &names)).await
     }
 }
 
@@ -52,22 +52,22 @@ impl Inner {
         &self,
         parent: &Image,
         new: NewImage,
-        made_by: String,
+        created_by: String,
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
     ) -> Result<String> {
         let mut layers = self.manifest(&parent.digest)?.layers;
         let mut config = ConfigFile::parse(&self.blobs.read_json(&parent.id)?)?;
-        let wish = Arc::new(());
-        let staged = self.stage_layer(write, Arc::downgrade(&wish))?;
+        let guard = Arc::new(());
+        let staged = self.stage_layer(write, Arc::downgrade(&guard))?;
         let empty_layer = staged.is_none();
         if let Some(staged) = staged {
-            let (digest, size) = self.blobs.keep(staged)?;
+            let (digest, size) = self.blobs.commit(staged)?;
             config.rootfs.diff_ids.push(digest.clone());
             layers.push(Descriptor::new(LAYER, digest, size));
         }
         config.history.push(History {
             created: new.created.clone(),
-            created_by: made_by,
+            created_by,
             comment: new.origin.comment.clone(),
             empty_layer,
         });
@@ -79,16 +79,16 @@ impl Inner {
     pub(super) fn stage_layer(
         &self,
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
-        wished: Weak<()>,
-    ) -> Result<Option<Staged>> {
-        let doing = || "read the files of a new layer".to_owned();
-        let (reader, writer) = io::pipe().doing(doing)?;
+        alive: Weak<()>,
+    ) -> Result<Option<StagedBlob>> {
+        let context = || "read the files of a new layer".to_owned();
+        let (reader, writer) = io::pipe().context(context)?;
         thread::scope(|scope| {
-            let writing = scope.spawn(|| write(writer));
+            let writer_thread = scope.spawn(|| write(writer));
             // If this fails, the pipe is closed, and so the other thread ends too.
-            let staged = self.blobs.stage(Wished { reader, wished }, "a new layer")?;
-            writing.join().map_err(|_| ImageError::Interrupted)?.doing(doing)?;
-            Ok(Some(staged).filter(|staged| staged.size > EMPTY_ARCHIVE))
+            let staged = self.blobs.stage(CancellableReader { reader, alive }, "a new layer")?;
+            writer_thread.join().map_err(|_| ImageError::Interrupted)?.context(context)?;
+            Ok(Some(staged).filter(|staged| staged.size > EMPTY_ARCHIVE_SIZE))
         })
     }
 }

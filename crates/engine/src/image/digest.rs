@@ -10,7 +10,7 @@ const PREFIX: &str = "sha256:";
 const HEX_LEN: usize = 64;
 
 /// The hexadecimal part of `sha256:…`. Because of this check it is safe as a file name.
-pub(super) fn hex_of(text: &str) -> Result<&str> {
+pub(super) fn hex_part(text: &str) -> Result<&str> {
     text.strip_prefix(PREFIX)
         .filter(|hex| is_hex(hex) && hex.len() == HEX_LEN)
         .ok_or_else(|| ImageError::InvalidDigest(text.to_owned()))
@@ -22,7 +22,7 @@ pub(super) fn is_hex(text: &str) -> bool {
 }
 
 /// The digest of bytes in memory.
-pub(super) fn of_bytes(bytes: &[u8]) -> String {
+pub(super) fn from_bytes(bytes: &[u8]) -> String {
     format!("{PREFIX}{}", hex::encode(digest(&SHA256, bytes)))
 }
 
@@ -82,16 +82,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_sha256_with_64_lowercase_digits_is_a_digest() {
-        let good = of_bytes(b"");
-        assert_eq!(hex_of(&good).unwrap().len(), HEX_LEN);
+    fn accepts_only_lowercase_sha256_digests() {
+        let good = from_bytes(b"");
+        assert_eq!(hex_part(&good).unwrap().len(), HEX_LEN);
         for bad in ["", "sha256:", "sha512:00", "sha256:../../etc/passwd", &good.to_uppercase()] {
-            assert!(hex_of(bad).is_err(), "{bad}");
+            assert!(hex_part(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn a_reader_over_its_limit_fails_instead_of_going_on() {
+    fn reader_fails_when_limit_is_exceeded() {
         let reader = HashingReader::new(&[7_u8; 100][..], 99);
         assert_eq!(reader.finish().unwrap_err().kind(), io::ErrorKind::FileTooLarge);
     }

@@ -36,7 +36,7 @@ impl ImageStore {
     ) -> Result<Distribution> {
         let local = match self.local_distribution(name, restriction).await {
             Err(ImageError::NotFound(_)) => None,
-            found => Some(found?),
+            result => Some(result?),
         };
         match local {
             Some(local) if !self.inner.catalog.records().tracks_registry(name) => Ok(local),
@@ -55,13 +55,13 @@ impl ImageStore {
     ) -> Result<Distribution> {
         let image = self.get_allowed(name, restriction).await?;
         let bytes = self.document(name).await?;
-        let (document, digest) = (Document::parse(&bytes)?, digest::of_bytes(&bytes));
-        let found = Distribution::new(&document, digest, bytes.len());
+        let (document, digest) = (Document::parse(&bytes)?, digest::from_bytes(&bytes));
+        let distribution = Distribution::new(&document, digest, bytes.len());
         let platforms = match document {
             Document::Manifest(_) => vec![image.platform],
-            Document::Index(_) => found.platforms.clone(),
+            Document::Index(_) => distribution.platforms.clone(),
         };
-        Ok(Distribution { platforms, ..found })
+        Ok(Distribution { platforms, ..distribution })
     }
 
     async fn registry_distribution(
@@ -70,19 +70,19 @@ impl ImageStore {
         auth: Option<RegistryAuth>,
         restriction: Option<&Restriction>,
     ) -> Result<Distribution> {
-        let (registry, bytes, digest) = self.document_there(name, auth, restriction).await?;
+        let (registry, bytes, digest) = self.fetch_document(name, auth, restriction).await?;
         let document = Document::parse(&bytes)?;
-        let mut found = Distribution::new(&document, digest, bytes.len());
+        let mut distribution = Distribution::new(&document, digest, bytes.len());
         if let Document::Manifest(manifest) = &document {
-            manifest.check_kind()?;
-            let config = ConfigFile::parse(&small_blob(&registry, &manifest.config).await?)?;
-            found.platforms = vec![Platform {
+            manifest.check_config_type()?;
+            let config = ConfigFile::parse(&fetch_small_blob(&registry, &manifest.config).await?)?;
+            distribution.platforms = vec![Platform {
                 os: config.os,
                 architecture: config.architecture,
                 variant: config.variant,
             }];
         }
-        Ok(found)
+        Ok(distribution)
     }
 
     /// The manifest or index that a name stands for, as it is stored here or else in its registry.
@@ -94,7 +94,7 @@ impl ImageStore {
     ) -> Result<Vec<u8>> {
         match self.get_allowed(name, restriction).await {
             Err(ImageError::NotFound(_)) => {
-                let (_, bytes, _) = self.document_there(name, auth, restriction).await?;
+                let (_, bytes, _) = self.fetch_document(name, auth, restriction).await?;
                 // Whatever else answers there is not for whoever asks.
                 Document::parse(&bytes)?;
                 Ok(bytes.to_vec())
@@ -104,22 +104,22 @@ impl ImageStore {
         }
     }
 
-    async fn document_there(
+    async fn fetch_document(
         &self,
         name: &str,
         auth: Option<RegistryAuth>,
         restriction: Option<&Restriction>,
     ) -> Result<(Registry, Bytes, String)> {
         let reference = Reference::parse(name)?;
-        let access = &self.inner.registries.under(restriction);
-        let (mirrors, own) = Registry::sources(access, &reference, auth, None).await?;
+        let access = &self.inner.registries.with_restriction(restriction);
+        let (mirrors, upstream) = Registry::sources(access, &reference, auth, None).await?;
         for mirror in mirrors {
             if let Ok((bytes, digest)) = mirror.manifest(reference.digest.as_deref()).await {
                 return Ok((mirror, bytes, digest));
             }
         }
-        let (bytes, digest) = own.manifest(reference.digest.as_deref()).await?;
-        Ok((own, bytes, digest))
+        let (bytes, digest) = upstream.manifest(reference.digest.as_deref()).await?;
+        Ok((upstream, bytes, digest))
     }
 }
 
@@ -138,7 +138,7 @@ impl Records {
 
 impl Distribution {
     fn new(document: &Document, digest: String, size: usize) -> Self {
-        let (media_type, usual, platforms) = match document {
+        let (media_type, default_type, platforms) = match document {
             Document::Manifest(manifest) => (&manifest.media_type, OCI_MANIFEST, Vec::new()),
             Document::Index(index) => {
                 let images = index.manifests.iter().filter(|entry| entry.is_image());
@@ -146,28 +146,28 @@ impl Distribution {
                 (&index.media_type, OCI_INDEX, platforms.collect())
             }
         };
-        let media_type = media_type.as_deref().unwrap_or(usual).to_owned();
+        let media_type = media_type.as_deref().unwrap_or(default_type).to_owned();
         Self { media_type, digest, size: size as u64, platforms }
     }
 }
 
 /// Reads a small blob and verifies its digest.
-async fn small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
-    let what = || format!("blob {}", blob.digest);
+async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
+    let subject = || format!("blob {}", blob.digest);
     let mut stream = registry.blob(blob, 0).await?;
     let mut bytes = BytesMut::new();
-    let broken = |reason| {
+    let registry_error = |reason| {
         let reference = registry.reference();
         let (name, reference) = (reference.registry.clone(), reference.to_string());
         ImageError::Registry { registry: name, reference, reason }
     };
-    while let Some(chunk) = stream.next().await.map_err(broken)? {
+    while let Some(chunk) = stream.next().await.map_err(registry_error)? {
         if (bytes.len() + chunk.len()) as u64 > MAX_JSON {
-            return Err(ImageError::OverLimit { what: what(), limit: MAX_JSON });
+            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON });
         }
         bytes.extend_from_slice(&chunk);
     }
-    super::blobs::verify(&what(), &blob.digest, &digest::of_bytes(&bytes))?;
+    super::blobs::verify(&subject(), &blob.digest, &digest::from_bytes(&bytes))?;
     Ok(bytes.freeze())
 }
 
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_tells_the_platforms_of_its_images_alone() {
+    fn index_platforms_exclude_non_image_entries() {
         let entry = |os: &str, architecture: &str| {
             format!(
                 r#"{{"digest":"sha256:{}","size":1,
@@ -188,10 +188,10 @@ mod tests {
             [entry("linux", "amd64"), entry("linux", "arm64"), entry("unknown", "unknown")];
         let index = format!(r#"{{"schemaVersion":2,"manifests":[{}]}}"#, entries.join(","));
         let document = Document::parse(index.as_bytes()).unwrap();
-        let found = Distribution::new(&document, "d".into(), index.len());
+        let distribution = Distribution::new(&document, "d".into(), index.len());
         let architectures: Vec<&str> =
-            found.platforms.iter().map(|platform| platform.architecture.as_str()).collect();
+            distribution.platforms.iter().map(|platform| platform.architecture.as_str()).collect();
         assert_eq!(architectures, ["amd64", "arm64"]);
-        assert_eq!(found.media_type, OCI_INDEX);
+        assert_eq!(distribution.media_type, OCI_INDEX);
     }
 }

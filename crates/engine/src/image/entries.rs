@@ -15,85 +15,94 @@ use crate::excerpt::excerpt;
 
 /// Bytes of all headers of one entry. Real ones have a few hundred; an entry with the largest attributes that Linux keeps has
 /// some 64 KiB.
-const MAX_HEADERS: u64 = 1 << 20;
+const MAX_HEADER_BYTES: u64 = 1 << 20;
 
 /// Bytes of the largest image, unpacked; the largest real ones have some tens of gigabytes.
 pub(super) const MAX_UNPACKED: u64 = 128 << 30;
 
 /// Archives consist of blocks with so many bytes.
-const BLOCK: usize = 512;
+const BLOCK_SIZE: usize = 512;
 
 /// Limits the number of bytes that can be read. Programs in Go may leave out the zeros at an archive's end, so they are added.
-pub(super) struct Metered<R> {
+pub(super) struct LimitedReader<R> {
     inner: R,
-    left: Rc<Cell<u64>>,
+    remaining: Rc<Cell<u64>>,
     /// Bytes of the last block that were read.
-    begun: usize,
+    block_offset: usize,
     /// Whether the archive has ended within a file.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl<R: Read> Read for Metered<R> {
+impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let left = self.left.get();
-        if left == 0 && !buf.is_empty() {
-            let text = format!("the headers of an entry are longer than {MAX_HEADERS} bytes");
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+        let remaining = self.remaining.get();
+        if remaining == 0 && !buf.is_empty() {
+            let message =
+                format!("the headers of an entry are longer than {MAX_HEADER_BYTES} bytes");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
-        let most = buf.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        let mut read = self.inner.read(&mut buf[..most])?;
-        if read == 0 && most > 0 {
+        let max_len = buf.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
+        let mut read = self.inner.read(&mut buf[..max_len])?;
+        if read == 0 && max_len > 0 {
             // Files have no limit, headers do.
-            self.is_cut |= left > MAX_HEADERS;
-            if !self.is_cut && self.begun > 0 {
-                read = most.min(BLOCK - self.begun);
+            self.is_truncated |= remaining > MAX_HEADER_BYTES;
+            if !self.is_truncated && self.block_offset > 0 {
+                read = max_len.min(BLOCK_SIZE - self.block_offset);
                 buf[..read].fill(0);
             }
         }
-        self.begun = (self.begun + read) % BLOCK;
-        self.left.set(left - read as u64);
+        self.block_offset = (self.block_offset + read) % BLOCK_SIZE;
+        self.remaining.set(remaining - read as u64);
         Ok(read)
     }
 }
 
 /// The error of an archive that cannot be read. The library repeats what it has found instead of a number, and that may be
 /// anything if the file is no archive at all.
-pub(super) fn malformed(what: &str, error: &io::Error) -> ImageError {
-    let text = error.to_string();
-    let reason = if text.starts_with("numeric field") || text.starts_with("failed to read entire") {
+pub(super) fn malformed(subject: &str, error: &io::Error) -> ImageError {
+    let message = error.to_string();
+    let reason = if message.starts_with("numeric field")
+        || message.starts_with("failed to read entire")
+    {
         "this is no tar archive, or a damaged one".to_owned()
-    } else if error.kind() == io::ErrorKind::UnexpectedEof || text.starts_with("unexpected EOF") {
+    } else if error.kind() == io::ErrorKind::UnexpectedEof || message.starts_with("unexpected EOF")
+    {
         "its end is missing".to_owned()
     } else {
-        excerpt(text)
+        excerpt(message)
     };
-    ImageError::Invalid(format!("{what}: {reason}"))
+    ImageError::Invalid(format!("{subject}: {reason}"))
 }
 
 /// Gives each entry to `take`, in order, up to the mark that ends the archive. What `take` leaves of an entry is skipped.
-pub(super) fn each<R: Read>(
+pub(super) fn for_each<R: Read>(
     reader: R,
-    what: &str,
-    mut take: impl FnMut(&mut Entry<'_, Metered<R>>) -> Result<()>,
+    subject: &str,
+    mut visit: impl FnMut(&mut Entry<'_, LimitedReader<R>>) -> Result<()>,
 ) -> Result<()> {
-    let malformed = |e: io::Error| malformed(what, &e);
-    let left = Rc::new(Cell::new(MAX_HEADERS));
-    let metered = Metered { inner: reader, left: Rc::clone(&left), begun: 0, is_cut: false };
-    let mut archive = tar::Archive::new(metered);
+    let malformed = |e: io::Error| malformed(subject, &e);
+    let remaining = Rc::new(Cell::new(MAX_HEADER_BYTES));
+    let limited = LimitedReader {
+        inner: reader,
+        remaining: Rc::clone(&remaining),
+        block_offset: 0,
+        is_truncated: false,
+    };
+    let mut archive = tar::Archive::new(limited);
     let mut entries = archive.entries().map_err(malformed)?;
     let mut length = 0_u64;
     loop {
-        left.set(MAX_HEADERS);
+        remaining.set(MAX_HEADER_BYTES);
         let Some(entry) = entries.next() else { return Ok(()) };
         let mut entry = entry.map_err(malformed)?;
-        left.set(u64::MAX);
+        remaining.set(u64::MAX);
         // The holes of sparse files are read as zeros, and cost the archive nothing.
         length = length.saturating_add(entry.size());
         if length > MAX_UNPACKED {
-            let what = format!("the length of all files in the {what}");
-            return Err(ImageError::OverLimit { what, limit: MAX_UNPACKED });
+            let subject = format!("the length of all files in the {subject}");
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED });
         }
-        take(&mut entry)?;
+        visit(&mut entry)?;
         // Otherwise the library would read it with the headers of the next one.
         io::copy(&mut entry, &mut io::sink()).map_err(malformed)?;
     }
@@ -107,9 +116,9 @@ mod tests {
     use crate::image::tests::fixture::{RawTar, header};
 
     /// Reads from `head`, then endless zeros, and counts what was taken.
-    struct Endless<'a>(&'a [u8], Rc<Cell<u64>>);
+    struct EndlessReader<'a>(&'a [u8], Rc<Cell<u64>>);
 
-    impl Read for Endless<'_> {
+    impl Read for EndlessReader<'_> {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
             let read =
                 if self.0.is_empty() { io::repeat(0).read(buf)? } else { self.0.read(buf)? };
@@ -119,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_without_an_end_are_refused_before_they_are_in_memory() {
+    fn rejects_oversized_headers_before_buffering() {
         let extension = |kind: u8| header(EntryType::new(kind), "long", "", 400 << 20);
         let mut sparse = Header::new_gnu();
         sparse.set_entry_type(EntryType::GNUSparse);
@@ -130,62 +139,67 @@ mod tests {
         let mut block = [0_u8; 512];
         block[504] = 1;
         let map = block.repeat(4 << 10);
-        for (what, head) in [
+        for (subject, head) in [
             ("a long name", extension(b'L').as_bytes().to_vec()),
             ("a long link", extension(b'K').as_bytes().to_vec()),
             ("PAX records", extension(b'x').as_bytes().to_vec()),
             ("a sparse map", [sparse.as_bytes().as_slice(), &map].concat()),
         ] {
-            let taken = Rc::new(Cell::new(0));
-            let read = each(Endless(&head, Rc::clone(&taken)), "layer archive", |_| Ok(()));
-            let error = read.expect_err(what).to_string();
+            let consumed = Rc::new(Cell::new(0));
+            let read =
+                for_each(EndlessReader(&head, Rc::clone(&consumed)), "layer archive", |_| Ok(()));
+            let error = read.expect_err(subject).to_string();
             assert!(error.contains("headers of an entry are longer than 1048576"), "{error}");
-            assert!(taken.get() <= MAX_HEADERS, "{what}: {}", taken.get());
+            assert!(consumed.get() <= MAX_HEADER_BYTES, "{subject}: {}", consumed.get());
         }
     }
 
     #[test]
-    fn what_is_no_archive_or_half_of_one_is_refused_without_being_repeated() {
-        let whole = RawTar::default().file("a", &[b'x'; 5000]).finish();
-        let read = |bytes: &[u8]| each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
+    fn rejects_invalid_archive_without_echoing_input() {
+        let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
+        let read = |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
         for junk in [&b"junk"[..], &b"\x1b[2J\xff".repeat(200)] {
-            let said = "invalid image: archive: this is no tar archive, or a damaged one";
-            assert_eq!(read(junk), said);
+            let expected = "invalid image: archive: this is no tar archive, or a damaged one";
+            assert_eq!(read(junk), expected);
         }
         for cut in [3000, 512 + 4999] {
-            assert_eq!(read(&whole[..cut]), "invalid image: archive: its end is missing", "{cut}");
+            assert_eq!(
+                read(&archive[..cut]),
+                "invalid image: archive: its end is missing",
+                "{cut}"
+            );
         }
     }
 
     #[test]
-    fn an_archive_may_end_right_behind_its_last_file() {
-        let whole = RawTar::default().file("a", &[b'x'; 5000]).finish();
-        for end in [512 + 5000, 512 + 5001, 512 + 5120, whole.len()] {
+    fn accepts_archive_without_trailing_padding() {
+        let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
+        for end in [512 + 5000, 512 + 5001, 512 + 5120, archive.len()] {
             let mut sizes = Vec::new();
-            let take = |entry: &mut Entry<'_, _>| {
+            let visit = |entry: &mut Entry<'_, _>| {
                 sizes.push(entry.size());
                 Ok(())
             };
-            each(&whole[..end], "archive", take).unwrap();
+            for_each(&archive[..end], "archive", visit).unwrap();
             assert_eq!(sizes, [5000], "{end}");
         }
     }
 
     #[test]
-    fn entries_of_any_length_are_passed_whether_they_are_read_or_not() {
+    fn handles_large_read_and_skipped_entries() {
         let long = vec![b'x'; 3 << 20];
         let tar = RawTar::default().file("a", &long).file("b", &long).pax(&[("path", b"c")]);
         let tar = tar.file("short", b"1").finish();
-        let mut seen = Vec::new();
-        each(&tar[..], "layer archive", |entry| {
+        let mut visited = Vec::new();
+        for_each(&tar[..], "layer archive", |entry| {
             let mut content = Vec::new();
             if &*entry.path_bytes() != b"a" {
                 entry.read_to_end(&mut content).unwrap();
             }
-            seen.push((entry.path_bytes().into_owned(), content.len()));
+            visited.push((entry.path_bytes().into_owned(), content.len()));
             Ok(())
         })
         .unwrap();
-        assert_eq!(seen, [(b"a".to_vec(), 0), (b"b".to_vec(), 3 << 20), (b"c".to_vec(), 1)]);
+        assert_eq!(visited, [(b"a".to_vec(), 0), (b"b".to_vec(), 3 << 20), (b"c".to_vec(), 1)]);
     }
 }

@@ -31,8 +31,8 @@ pub enum ImageError {
     )]
     InvalidDigest(String),
     /// Content does not have the expected digest.
-    #[error("{what} has the digest {actual}, expected {expected}")]
-    DigestMismatch { what: String, expected: String, actual: String },
+    #[error("{subject} has the digest {actual}, expected {expected}")]
+    DigestMismatch { subject: String, expected: String, actual: String },
     /// An image cannot be named because part of it is not on this node.
     #[error("image {image} is incomplete: blob {digest} is missing")]
     MissingBlob { image: String, digest: String },
@@ -46,8 +46,8 @@ pub enum ImageError {
     #[error("unsafe layer entry \"{path}\": {reason}")]
     UnsafeEntry { path: String, reason: String },
     /// The content is larger than this engine accepts.
-    #[error("{what} is over the limit: at most {limit} is allowed")]
-    OverLimit { what: String, limit: u64 },
+    #[error("{subject} is over the limit: at most {limit} is allowed")]
+    LimitExceeded { subject: String, limit: u64 },
     /// The image cannot be removed now.
     #[error("cannot remove image {image}: {reason}")]
     Conflict { image: String, reason: String },
@@ -77,7 +77,7 @@ pub enum ImageError {
     Timeout { registry: String, reference: String },
     /// The registry is overloaded or allows no more requests for now. `wait` is how long it says to stay away.
     #[error("cannot pull {reference}: registry {registry} has no time now: {}", excerpt(reason))]
-    Busy { registry: String, reference: String, reason: String, wait: Option<Duration> },
+    Busy { registry: String, reference: String, reason: String, retry_after: Option<Duration> },
     /// The registry answered with another error, or with something invalid.
     #[error("cannot pull {reference}: registry {registry} failed: {}", excerpt(reason))]
     Registry { registry: String, reference: String, reason: String },
@@ -85,14 +85,14 @@ pub enum ImageError {
     #[error("cannot push {reference} to registry {registry}: {reason}")]
     Push { registry: String, reference: String, reason: String },
     /// The index has no image for the wanted platform.
-    #[error("{reference} has no image for platform {wanted}; it has {available}")]
-    WrongPlatform { reference: String, wanted: String, available: String },
+    #[error("{reference} has no image for platform {requested}; it has {available}")]
+    NoMatchingPlatform { reference: String, requested: String, available: String },
     /// The node's disk has no room for images.
     #[error(transparent)]
-    NoRoom(#[from] swarm_room::NoRoom),
+    InsufficientSpace(#[from] swarm_disk::InsufficientSpace),
     /// The disk or the kernel failed.
-    #[error("cannot {doing}: {}", swarm_room::Said(source))]
-    Io { doing: String, source: io::Error },
+    #[error("cannot {operation}: {}", swarm_disk::ErrorDisplay(source))]
+    Io { operation: String, source: io::Error },
     /// The runtime is shutting down.
     #[error("the image operation was interrupted")]
     Interrupted,
@@ -102,13 +102,13 @@ pub enum ImageError {
 pub type Result<T, E = ImageError> = std::result::Result<T, E>;
 
 /// Adds to an I/O error what was being done.
-pub(super) trait Doing<T> {
+pub(super) trait IoContext<T> {
     /// `doing` completes the sentence "cannot …".
-    fn doing(self, doing: impl FnOnce() -> String) -> Result<T>;
+    fn context(self, context: impl FnOnce() -> String) -> Result<T>;
 }
 
-impl<T, E: Into<io::Error>> Doing<T> for std::result::Result<T, E> {
-    fn doing(self, doing: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| ImageError::Io { doing: doing(), source: source.into() })
+impl<T, E: Into<io::Error>> IoContext<T> for std::result::Result<T, E> {
+    fn context(self, context: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| ImageError::Io { operation: context(), source: source.into() })
     }
 }

@@ -9,7 +9,7 @@ use super::blobs::MAX_BLOB;
 use super::compression::{self, Compression};
 use super::config::{ConfigFile, History, RootFs};
 use super::digest::HashingReader;
-use super::error::{Doing, Result};
+use super::error::{IoContext, Result};
 use super::manifest::{Descriptor, Image, Platform};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
@@ -22,13 +22,13 @@ impl ImageStore {
         new: NewImage,
     ) -> Result<Image> {
         let names = new.names()?;
-        let (inner, wanted) = (self.inner.clone(), names.clone());
-        let made = super::blocking(move || {
+        let (inner, task_names) = (self.inner.clone(), names.clone());
+        let imported = super::blocking(move || {
             let digest = inner.import(rootfs_tar, new)?;
-            inner.complete(&digest, &wanted)
+            inner.verify_complete(&digest, &task_names)
         });
         // Unpacking shows at once whether this is an archive at all.
-        self.name_unpacked(&made.await?, names).await
+        self.unpack_and_tag(&imported.await?, names).await
     }
 
     /// Does the same as [`Self::import`] with an asynchronous stream.
@@ -44,13 +44,15 @@ impl ImageStore {
 impl Inner {
     /// Stores the layer, the configuration and the manifest, and gives the digest of that. The image is not in the catalog yet.
     fn import(&self, rootfs_tar: impl Read, new: NewImage) -> Result<String> {
-        let doing = || "read the imported archive".to_owned();
-        let archive = compression::as_layer(rootfs_tar).doing(doing)?;
-        let (layer, size) = self.blobs.keep(self.blobs.stage(archive, "the imported archive")?)?;
-        let (plain, how) = compression::plain(self.blobs.open_blob(&layer)?.0).doing(doing)?;
-        let diff_id = match how {
+        let context = || "read the imported archive".to_owned();
+        let archive = compression::as_layer(rootfs_tar).context(context)?;
+        let (layer, size) =
+            self.blobs.commit(self.blobs.stage(archive, "the imported archive")?)?;
+        let (decoded, format) =
+            compression::decompress(self.blobs.open_blob(&layer)?.0).context(context)?;
+        let diff_id = match format {
             Compression::None => layer.clone(),
-            _ => HashingReader::new(plain, MAX_BLOB).finish().doing(doing)?.0,
+            _ => HashingReader::new(decoded, MAX_BLOB).finish().context(context)?.0,
         };
         let platform = new.platform.unwrap_or_else(Platform::host);
         let step = History {
@@ -68,7 +70,7 @@ impl Inner {
             // A step that says nothing would only change the digest.
             history: Some(step).filter(|step| *step != History::default()).into_iter().collect(),
         };
-        let layers = vec![Descriptor::new(how.layer_media_type(), layer, size)];
+        let layers = vec![Descriptor::new(format.layer_media_type(), layer, size)];
         Ok(self.store_documents(&config, &new.origin, layers)?.0)
     }
 }

@@ -8,9 +8,9 @@ use crate::excerpt::excerpt;
 /// Most bytes of a manifest, index or configuration that are read into memory.
 pub const MAX_JSON: u64 = 8 << 20;
 
-pub(super) fn json<T: for<'de> Deserialize<'de>>(bytes: &[u8], what: &str) -> Result<T> {
+pub(super) fn parse_json<T: for<'de> Deserialize<'de>>(bytes: &[u8], subject: &str) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|error| {
         // The error quotes the invalid value, which may be long.
-        ImageError::Invalid(format!("{what}: {}", excerpt(error.to_string())))
+        ImageError::Invalid(format!("{subject}: {}", excerpt(error.to_string())))
     })
 }

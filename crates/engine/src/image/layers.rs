@@ -12,23 +12,23 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-use super::blobs::{self, Blobs, MAX_BLOB, make_dir, sync_dir};
+use super::blobs::{self, Blobs, MAX_BLOB, create_private_dir, sync_dir};
 use super::compression;
 use super::digest::{self, HashingReader};
 use super::entries::MAX_UNPACKED;
-use super::error::{Doing, ImageError, Result};
+use super::error::{ImageError, IoContext, Result};
 use super::manifest::Layer;
 use super::unpack;
 use crate::removal;
 
 /// The folder with the layer's files, which overlayfs mounts.
-const DIFF: &str = "diff";
+const DIFF_DIR: &str = "diff";
 /// The file beside it that holds the number of bytes of all its files.
-const SIZE: &str = "size";
+const SIZE_FILE: &str = "size";
 /// The file beside it that exists until the layer is synced. It holds the id of the boot during which the layer was written.
-const UNSYNCED: &str = "unsynced";
+const UNSYNCED_FILE: &str = "unsynced";
 /// The kernel's id of the present boot.
-const BOOT: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// One lock per name, forgotten when nobody holds it.
 #[derive(Debug, Default)]
@@ -40,8 +40,8 @@ impl KeyedLocks {
         let lock = {
             let mut locks = self.0.lock();
             locks.retain(|_, lock| lock.strong_count() > 0);
-            let known = locks.get(key).and_then(Weak::upgrade);
-            known.unwrap_or_else(|| {
+            let existing = locks.get(key).and_then(Weak::upgrade);
+            existing.unwrap_or_else(|| {
                 let lock = Arc::default();
                 locks.insert(key.to_owned(), Arc::downgrade(&lock));
                 lock
@@ -63,8 +63,8 @@ impl Layers {
     pub(super) fn open(root: &Path) -> Result<Self> {
         let layers =
             Self { dir: root.join("layers"), tmp: root.join("tmp"), locks: KeyedLocks::default() };
-        make_dir(&layers.dir)?;
-        make_dir(&layers.tmp)?;
+        create_private_dir(&layers.dir)?;
+        create_private_dir(&layers.tmp)?;
         layers.remove_unsynced()?;
         Ok(layers)
     }
@@ -72,10 +72,12 @@ impl Layers {
     /// Removes layers that were not synced before the node went down, because their files may be empty. They are unpacked
     /// again when they are needed.
     fn remove_unsynced(&self) -> Result<()> {
-        let boot = fs::read_to_string(BOOT).unwrap_or_default();
-        for chain in self.all()? {
-            let folder = self.dir.join(digest::hex_of(&chain)?);
-            if fs::read_to_string(folder.join(UNSYNCED)).is_ok_and(|written| written != boot) {
+        let boot = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
+        for chain in self.chain_ids()? {
+            let dir = self.dir.join(digest::hex_part(&chain)?);
+            if fs::read_to_string(dir.join(UNSYNCED_FILE))
+                .is_ok_and(|layer_boot| layer_boot != boot)
+            {
                 tracing::info!(
                     "removing layer {chain}, which was not synced before the node went down"
                 );
@@ -87,89 +89,94 @@ impl Layers {
 
     /// The folder of a layer, which need not exist.
     pub(super) fn path(&self, chain_id: &str) -> Result<PathBuf> {
-        Ok(self.dir.join(digest::hex_of(chain_id)?).join(DIFF))
+        Ok(self.dir.join(digest::hex_part(chain_id)?).join(DIFF_DIR))
     }
 
     /// An empty folder, for an image without layers: overlayfs needs one.
     pub(super) fn empty(&self) -> Result<PathBuf> {
-        let path = self.dir.join("empty").join(DIFF);
-        fs::create_dir_all(&path).doing(|| format!("create folder {}", path.display()))?;
+        let path = self.dir.join("empty").join(DIFF_DIR);
+        fs::create_dir_all(&path).context(|| format!("create folder {}", path.display()))?;
         Ok(path)
     }
 
     /// The number of bytes of a layer's files, or 0 if the layer is not unpacked.
     fn size(&self, chain_id: &str) -> Result<u64> {
-        let path = self.dir.join(digest::hex_of(chain_id)?).join(SIZE);
+        let path = self.dir.join(digest::hex_part(chain_id)?).join(SIZE_FILE);
         let text = fs::read_to_string(path).unwrap_or_default();
         Ok(text.trim().parse().unwrap_or(0))
     }
 
     /// Unpacks one of an image's layers, unless that was done before. The caller holds the chain's lock.
-    pub(super) fn unpack(&self, blobs: &Blobs, all: &[Layer], layer: &Layer) -> Result<PathBuf> {
+    pub(super) fn unpack(
+        &self,
+        blobs: &Blobs,
+        image_layers: &[Layer],
+        layer: &Layer,
+    ) -> Result<PathBuf> {
         let path = self.path(&layer.chain_id)?;
         if path.is_dir() {
             return Ok(path);
         }
-        let doing = || format!("unpack layer {}", layer.digest);
-        let temp = tempfile::TempDir::new_in(&self.tmp).doing(doing)?;
-        let diff = temp.path().join(DIFF);
+        let context = || format!("unpack layer {}", layer.digest);
+        let temp = tempfile::TempDir::new_in(&self.tmp).context(context)?;
+        let diff = temp.path().join(DIFF_DIR);
         fs::create_dir(&diff)
             .and_then(|()| fs::set_permissions(&diff, fs::Permissions::from_mode(0o755)))
-            .doing(doing)?;
-        let left = || -> Result<u64> {
-            let others = all.iter().map(|layer| self.size(&layer.chain_id));
-            Ok(MAX_UNPACKED.saturating_sub(others.sum::<Result<_>>()?))
+            .context(context)?;
+        let remaining = || -> Result<u64> {
+            let sizes = image_layers.iter().map(|layer| self.size(&layer.chain_id));
+            Ok(MAX_UNPACKED.saturating_sub(sizes.sum::<Result<_>>()?))
         };
-        let size = unpack_verified(blobs, layer, &diff, left()?)?;
+        let size = unpack_verified(blobs, layer, &diff, remaining()?)?;
         // Others were unpacked meanwhile.
-        if size > left()? {
-            let what = "the size of the image's files".to_owned();
-            return Err(ImageError::OverLimit { what, limit: MAX_UNPACKED });
+        if size > remaining()? {
+            let subject = "the size of the image's files".to_owned();
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED });
         }
-        fs::write(temp.path().join(SIZE), size.to_string())
-            .and_then(|()| fs::copy(BOOT, temp.path().join(UNSYNCED)))
-            .doing(doing)?;
+        fs::write(temp.path().join(SIZE_FILE), size.to_string())
+            .and_then(|()| fs::copy(BOOT_ID_PATH, temp.path().join(UNSYNCED_FILE)))
+            .context(context)?;
         let chain = path.parent().unwrap_or(&path);
-        fs::rename(temp.path(), chain).doing(doing)?;
+        fs::rename(temp.path(), chain).context(context)?;
         // The folder has been renamed, so the guard has nothing to delete.
         let _moved = temp.keep();
         sync_dir(&self.dir)?;
-        sync_later(chain.to_owned());
+        sync_in_background(chain.to_owned());
         Ok(path)
     }
 
     pub(super) fn remove(&self, chain_id: &str) -> Result<()> {
-        let path = self.dir.join(digest::hex_of(chain_id)?);
+        let path = self.dir.join(digest::hex_part(chain_id)?);
         // Renamed first, so that a crash half way leaves no folder that looks complete.
         let trash = tempfile::TempDir::new_in(&self.tmp)
-            .doing(|| "create a temporary image folder".to_owned())?;
+            .context(|| "create a temporary image folder".to_owned())?;
         match fs::rename(&path, trash.path().join("removed")) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            Err(e) => Err(e).doing(|| format!("remove layer {chain_id}")),
-            Ok(()) => removal::remove(&trash.keep()).doing(|| format!("remove layer {chain_id}")),
+            Err(e) => Err(e).context(|| format!("remove layer {chain_id}")),
+            Ok(()) => removal::remove(&trash.keep()).context(|| format!("remove layer {chain_id}")),
         }
     }
 
     /// The chain ids of all unpacked layers.
-    pub(super) fn all(&self) -> Result<Vec<String>> {
-        let doing = || "list the unpacked layers".to_owned();
+    pub(super) fn chain_ids(&self) -> Result<Vec<String>> {
+        let context = || "list the unpacked layers".to_owned();
         let mut chains = Vec::new();
-        for entry in fs::read_dir(&self.dir).doing(doing)? {
-            if let Some(name) = entry.doing(doing)?.file_name().to_str() {
+        for entry in fs::read_dir(&self.dir).context(context)? {
+            if let Some(name) = entry.context(context)?.file_name().to_str() {
                 chains.push(format!("sha256:{name}"));
             }
         }
-        chains.retain(|chain| digest::hex_of(chain).is_ok());
+        chains.retain(|chain| digest::hex_part(chain).is_ok());
         Ok(chains)
     }
 }
 
 /// Syncs the disk on a thread of its own, because this takes long while others write much.
-fn sync_later(layer: PathBuf) {
+fn sync_in_background(layer: PathBuf) {
     let sync = move || {
         let synced = fs::File::open(&layer)
-            .and_then(|folder| Ok(rustix::fs::syncfs(folder)?))
-            .and_then(|()| fs::remove_file(layer.join(UNSYNCED)));
+            .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
+            .and_then(|()| fs::remove_file(layer.join(UNSYNCED_FILE)));
         if let Err(error) = synced {
             tracing::warn!(%error, "could not sync {}", layer.display());
         }
@@ -186,12 +193,12 @@ fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Res
         }
         other => other,
     })?;
-    let what = format!("layer {}", layer.digest);
-    let (plain, _) = compression::plain(file).doing(|| format!("read {what}"))?;
-    let mut plain = HashingReader::new(plain, MAX_BLOB);
-    let size = unpack::unpack(&mut plain, diff, quota)?;
-    let (diff_id, _) = plain.finish().doing(|| format!("read {what}"))?;
-    blobs::verify(&format!("the uncompressed {what}"), &layer.diff_id, &diff_id)?;
+    let subject = format!("layer {}", layer.digest);
+    let (decoded, _) = compression::decompress(file).context(|| format!("read {subject}"))?;
+    let mut decoded = HashingReader::new(decoded, MAX_BLOB);
+    let size = unpack::unpack(&mut decoded, diff, quota)?;
+    let (diff_id, _) = decoded.finish().context(|| format!("read {subject}"))?;
+    blobs::verify(&format!("the uncompressed {subject}"), &layer.diff_id, &diff_id)?;
     Ok(size)
 }
 
@@ -200,18 +207,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_layer_that_a_power_cut_may_have_emptied_is_forgotten() {
+    fn removes_unsynced_layers_after_reboot() {
         let dir = tempfile::tempdir().unwrap();
         let layers = Layers::open(dir.path()).unwrap();
-        let chains = ["a", "b", "c"].map(|letter| format!("sha256:{}", letter.repeat(64)));
+        let chains = ["a", "b", "c"].map(|ch| format!("sha256:{}", ch.repeat(64)));
         for chain in &chains {
             fs::create_dir_all(layers.path(chain).unwrap()).unwrap();
         }
-        let mark = |chain| layers.path(chain).unwrap().with_file_name(UNSYNCED);
-        fs::write(mark(&chains[0]), "another boot").unwrap();
-        fs::copy(BOOT, mark(&chains[1])).unwrap();
-        let mut left = Layers::open(dir.path()).unwrap().all().unwrap();
-        left.sort();
-        assert_eq!(left, chains[1..]);
+        let marker = |chain| layers.path(chain).unwrap().with_file_name(UNSYNCED_FILE);
+        fs::write(marker(&chains[0]), "another boot").unwrap();
+        fs::copy(BOOT_ID_PATH, marker(&chains[1])).unwrap();
+        let mut remaining = Layers::open(dir.path()).unwrap().chain_ids().unwrap();
+        remaining.sort();
+        assert_eq!(remaining, chains[1..]);
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::config::{ConfigFile, History, ImageConfig};
 use super::digest;
 use super::error::{ImageError, Result};
-use super::json::json;
+use super::json::parse_json;
 use crate::excerpt::excerpt;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -24,7 +24,7 @@ pub(super) const LAYER_GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip
 pub(super) const LAYER_ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 
 /// Types of an image's configuration. Old tools name none, or a general one.
-const CONFIGS: [&str; 5] = [
+const CONFIG_MEDIA_TYPES: [&str; 5] = [
     OCI_CONFIG,
     "application/vnd.docker.container.image.v1+json",
     "",
@@ -33,7 +33,7 @@ const CONFIGS: [&str; 5] = [
 ];
 
 /// Operating systems that are known without an architecture.
-const SYSTEMS: [&str; 4] = ["linux", "windows", "darwin", "freebsd"];
+const OPERATING_SYSTEMS: [&str; 4] = ["linux", "windows", "darwin", "freebsd"];
 /// Architectures that are known without an operating system, each with the other names that it has.
 const ARCHITECTURES: [&[&str]; 9] = [
     &["amd64", "x86_64", "x86-64"],
@@ -48,7 +48,7 @@ const ARCHITECTURES: [&[&str]; 9] = [
 ];
 
 /// Most platforms that an error lists if the wanted one is missing.
-const MAX_NAMED: usize = 20;
+const MAX_REPORTED_PLATFORMS: usize = 20;
 /// Most layers of an image: the kernel's limit for lower directories of an overlay.
 const MAX_LAYERS: usize = 500;
 
@@ -97,13 +97,13 @@ impl Manifest {
     }
 
     /// Fails if this is something else that registries keep in the same way, such as a chart.
-    pub(super) fn check_kind(&self) -> Result<()> {
+    pub(super) fn check_config_type(&self) -> Result<()> {
         let kind = self.config.media_type.as_str();
-        if CONFIGS.contains(&kind) {
+        if CONFIG_MEDIA_TYPES.contains(&kind) {
             return Ok(());
         }
-        let text = format!("it is none, but has a configuration of type {}", excerpt(kind));
-        Err(ImageError::Unsupported(text))
+        let message = format!("it is none, but has a configuration of type {}", excerpt(kind));
+        Err(ImageError::Unsupported(message))
     }
 
     /// The configuration and the layers.
@@ -124,26 +124,29 @@ pub(super) struct Index {
 
 impl Index {
     /// The entry for the platform `wanted`. A single entry without a platform fits too.
-    pub(super) fn select(&self, name: &str, wanted: &Platform) -> Result<&Descriptor> {
-        let fits = |entry: &&Descriptor| entry.platform.as_ref().is_some_and(|p| p.fits(wanted));
-        let same = |entry: &&Descriptor| entry.platform.as_ref() == Some(wanted);
+    pub(super) fn select(&self, name: &str, target: &Platform) -> Result<&Descriptor> {
+        let is_compatible = |entry: &&Descriptor| {
+            entry.platform.as_ref().is_some_and(|p| p.is_compatible_with(target))
+        };
+        let is_exact = |entry: &&Descriptor| entry.platform.as_ref() == Some(target);
         let entries = || self.manifests.iter();
-        let only =
+        let sole_entry =
             || entries().find(|_| self.manifests.len() == 1).filter(|e| e.platform.is_none());
-        let entry = entries().find(same).or_else(|| entries().find(fits)).or_else(only);
+        let entry =
+            entries().find(is_exact).or_else(|| entries().find(is_compatible)).or_else(sole_entry);
         if self.manifests.is_empty() {
             return Err(ImageError::Invalid(format!("{name} is a list without images")));
         }
-        let entry = entry.ok_or_else(|| ImageError::WrongPlatform {
+        let entry = entry.ok_or_else(|| ImageError::NoMatchingPlatform {
             reference: name.to_owned(),
-            wanted: wanted.to_string(),
+            requested: target.to_string(),
             available: entries()
-                .take(MAX_NAMED)
+                .take(MAX_REPORTED_PLATFORMS)
                 .map(|e| e.platform.as_ref().map_or("unknown".into(), |p| excerpt(p.to_string())))
                 .collect::<Vec<_>>()
                 .join(", "),
         })?;
-        digest::hex_of(&entry.digest).map(|_| entry)
+        digest::hex_part(&entry.digest).map(|_| entry)
     }
 }
 
@@ -156,7 +159,7 @@ pub(super) enum Document {
 impl Document {
     /// Distinguishes both by their fields, because the media type is optional.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let value: serde_json::Value = json(bytes, "manifest")?;
+        let value: serde_json::Value = parse_json(bytes, "manifest")?;
         let schema = value.get("schemaVersion").and_then(serde_json::Value::as_u64);
         if schema != Some(2) {
             return Err(ImageError::Unsupported(match schema {
@@ -165,15 +168,15 @@ impl Document {
             }));
         }
         if value.get("manifests").is_some() {
-            return Ok(Self::Index(json(bytes, "image index")?));
+            return Ok(Self::Index(parse_json(bytes, "image index")?));
         }
-        let manifest: Manifest = json(bytes, "manifest")?;
+        let manifest: Manifest = parse_json(bytes, "manifest")?;
         for blob in manifest.blobs() {
-            digest::hex_of(&blob.digest)?;
+            digest::hex_part(&blob.digest)?;
         }
         if manifest.layers.len() > MAX_LAYERS {
-            let what = "the number of layers".to_owned();
-            return Err(ImageError::OverLimit { what, limit: MAX_LAYERS as u64 });
+            let subject = "the number of layers".to_owned();
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
         }
         Ok(Self::Manifest(manifest))
     }
@@ -206,12 +209,12 @@ impl Platform {
     }
 
     /// Whether an image for `self` runs on `wanted`. A missing variant fits all variants.
-    pub fn fits(&self, wanted: &Self) -> bool {
-        self.os == wanted.os
-            && self.architecture == wanted.architecture
-            && (self.variant == wanted.variant
+    pub fn is_compatible_with(&self, target: &Self) -> bool {
+        self.os == target.os
+            && self.architecture == target.architecture
+            && (self.variant == target.variant
                 || self.variant.is_none()
-                || wanted.variant.is_none())
+                || target.variant.is_none())
     }
 }
 
@@ -227,20 +230,23 @@ impl std::str::FromStr for Platform {
                 && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
         };
         let parts: Vec<&str> = lower.split('/').filter(is_name).collect();
-        let architecture = |name: &str| ARCHITECTURES.iter().find(|known| known.contains(&name));
-        let (os, named, variant) = match parts.as_slice() {
+        let architecture =
+            |name: &str| ARCHITECTURES.iter().find(|aliases| aliases.contains(&name));
+        let (os, arch, variant) = match parts.as_slice() {
             _ if parts.len() != lower.split('/').count() => ("", "", None),
-            [os] if SYSTEMS.contains(os) => (*os, host.architecture.as_str(), host.variant),
-            [named] if architecture(named).is_some() => ("linux", *named, None),
-            [os, named] => (*os, *named, None),
-            [os, named, variant] => (*os, *named, Some((*variant).to_owned())),
+            [os] if OPERATING_SYSTEMS.contains(os) => {
+                (*os, host.architecture.as_str(), host.variant)
+            }
+            [arch] if architecture(arch).is_some() => ("linux", *arch, None),
+            [os, arch] => (*os, *arch, None),
+            [os, arch, variant] => (*os, *arch, Some((*variant).to_owned())),
             _ => ("", "", None),
         };
         if os.is_empty() {
             return Err(ImageError::InvalidPlatform(text.to_owned()));
         }
-        let named = architecture(named).map_or(named, |names| names[0]);
-        Ok(Self { os: os.to_owned(), architecture: named.to_owned(), variant })
+        let arch = architecture(arch).map_or(arch, |names| names[0]);
+        Ok(Self { os: os.to_owned(), architecture: arch.to_owned(), variant })
     }
 }
 
@@ -266,10 +272,10 @@ pub struct Layer {
 
 impl Layer {
     /// The digest of a layer and all below it, by that of those.
-    pub fn chain(below: Option<&str>, diff_id: &str) -> String {
-        match below {
+    pub fn compute_chain_id(parent: Option<&str>, diff_id: &str) -> String {
+        match parent {
             None => diff_id.to_owned(),
-            Some(below) => digest::of_bytes(format!("{below} {diff_id}").as_bytes()),
+            Some(parent) => digest::from_bytes(format!("{parent} {diff_id}").as_bytes()),
         }
     }
 }
@@ -311,7 +317,7 @@ impl Image {
         let mut chain: Option<String> = None;
         let mut layers = Vec::with_capacity(diff_ids.len());
         for (descriptor, diff_id) in manifest.layers.iter().zip(diff_ids) {
-            let chain_id = Layer::chain(chain.as_deref(), &diff_id);
+            let chain_id = Layer::compute_chain_id(chain.as_deref(), &diff_id);
             chain = Some(chain_id.clone());
             let (digest, size) = (descriptor.digest.clone(), descriptor.size);
             layers.push(Layer { digest, size, diff_id, chain_id });
@@ -341,36 +347,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_of_an_old_schema_is_refused_by_its_number() {
+    fn rejects_old_manifest_schema() {
         let error = Document::parse(br#"{"schemaVersion":1}"#).err().unwrap();
         assert_eq!(error.to_string(), "unsupported image: manifest schema version 1, expected 2");
     }
 
     #[test]
-    fn what_is_no_image_is_refused_by_its_type() {
-        let config = |kind: &str| Descriptor::new(kind, digest::of_bytes(b"a"), 1);
-        Manifest::oci(config(OCI_CONFIG), Vec::new()).check_kind().unwrap();
+    fn rejects_non_image_config_type() {
+        let config = |kind: &str| Descriptor::new(kind, digest::from_bytes(b"a"), 1);
+        Manifest::oci(config(OCI_CONFIG), Vec::new()).check_config_type().unwrap();
         let chart = config("application/vnd.cncf.helm.config.v1+json");
-        let error = Manifest::oci(chart, Vec::new()).check_kind().unwrap_err().to_string();
+        let error = Manifest::oci(chart, Vec::new()).check_config_type().unwrap_err().to_string();
         assert!(error.contains("helm.config"), "{error}");
     }
 
     #[test]
-    fn a_platform_may_be_told_in_part() {
+    fn parses_partial_platform() {
         let parse = |text: &str| text.parse::<Platform>().map(|platform| platform.to_string());
         assert_eq!(parse("linux/arm64/v8").unwrap(), "linux/arm64/v8");
         assert_eq!(parse("Linux/x86_64").unwrap(), "linux/amd64");
         assert_eq!(parse("aarch64").unwrap(), "linux/arm64");
         assert_eq!(parse("linux").unwrap(), Platform::host().to_string());
-        for wrong in ["foobar", "", "linux/", "/amd64", "a/b/c/d", "linux/a b"] {
-            let error = parse(wrong).unwrap_err().to_string();
+        for invalid in ["foobar", "", "linux/", "/amd64", "a/b/c/d", "linux/a b"] {
+            let error = parse(invalid).unwrap_err().to_string();
             assert!(error.contains("unknown operating system or architecture"), "{error}");
         }
     }
 
     #[test]
-    fn chain_ids_depend_on_everything_below() {
-        let (a, b) = (digest::of_bytes(b"a"), digest::of_bytes(b"b"));
+    fn chain_id_includes_parent_layers() {
+        let (a, b) = (digest::from_bytes(b"a"), digest::from_bytes(b"b"));
         let blob = |d: &str| Descriptor::new(LAYER, d.to_owned(), 1);
         let manifest = Manifest::oci(blob(&a), vec![blob(&a), blob(&b)]);
         let config = ConfigFile {
@@ -384,6 +390,6 @@ mod tests {
         };
         let image = Image::build(&a, &manifest, config).unwrap();
         assert_eq!(image.layers[0].chain_id, a);
-        assert_eq!(image.layers[1].chain_id, digest::of_bytes(format!("{a} {b}").as_bytes()));
+        assert_eq!(image.layers[1].chain_id, digest::from_bytes(format!("{a} {b}").as_bytes()));
     }
 }

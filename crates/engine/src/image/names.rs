@@ -19,7 +19,7 @@ pub(super) struct Names {
 impl Names {
     /// Returns the names for a pull or a transfer of this reference: its name with `digest`, and its tag. A reference with a
     /// digest never creates a tag, because nothing verifies that the tag refers to that digest.
-    pub(super) fn of(reference: &Reference, digest: &str) -> Self {
+    pub(super) fn from_reference(reference: &Reference, digest: &str) -> Self {
         Self {
             tags: reference.digest.is_none().then(|| reference.familiar()).into_iter().collect(),
             digests: [format!("{}@{digest}", reference.familiar_name())].into(),
@@ -35,14 +35,14 @@ impl Names {
     }
 
     /// Notes that the tags stand for all images of the index with this digest, by which the image is found as well then.
-    pub(super) fn of_list(&mut self, digest: String) {
+    pub(super) fn set_index(&mut self, digest: String) {
         let name =
             |tag: &String| tag.rsplit_once(':').map_or(tag.clone(), |(name, _)| name.to_owned());
         self.digests.extend(self.tags.iter().map(|tag| format!("{}@{digest}", name(tag))));
         self.list = Some(digest);
     }
 
-    pub(super) fn any(&self) -> String {
+    pub(super) fn display_name(&self) -> String {
         self.tags.first().or(self.digests.first()).cloned().unwrap_or_default()
     }
 }

@@ -62,7 +62,7 @@ pub struct Origin {
 
 /// The document of an image's configuration.
 #[derive(Serialize)]
-struct Written<'a> {
+struct ConfigDocument<'a> {
     #[serde(flatten)]
     config: &'a ConfigFile,
     #[serde(flatten)]
@@ -87,7 +87,7 @@ impl Inner {
         origin: &Origin,
         layers: Vec<Descriptor>,
     ) -> Result<(String, String)> {
-        let bytes = serde_json::to_vec(&Written { config, origin })
+        let bytes = serde_json::to_vec(&ConfigDocument { config, origin })
             .map_err(|e| ImageError::Invalid(format!("configuration cannot be written: {e}")))?;
         let (id, size) = self.blobs.put_bytes(&bytes)?;
         let manifest = Manifest::oci(Descriptor::new(OCI_CONFIG, id.clone(), size), layers);

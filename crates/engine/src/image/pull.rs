@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod access_tests;
 mod download;
-mod part;
+mod partial_file;
 #[cfg(test)]
 mod tests;
 
@@ -25,11 +25,11 @@ use super::registry::{self, Registry, RegistryAuth};
 use super::{Image, ImageStore, Names, Restriction, blobs, digest};
 
 /// Layers that are fetched at the same time. Docker fetches three; registries rarely allow a client more than a few.
-const PARALLEL_LAYERS: usize = 4;
+const MAX_CONCURRENT_LAYERS: usize = 4;
 /// Time between two looks whether a blob has come from elsewhere during its download.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const BLOB_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The folder of unfinished downloads.
-pub(super) const PARTIAL: &str = "partial";
+pub(super) const PARTIAL_DIR: &str = "partial";
 
 /// Options of a pull.
 #[derive(Clone, Debug, Default)]
@@ -38,9 +38,9 @@ pub struct PullOptions {
     pub platform: Option<Platform>,
     pub auth: Option<RegistryAuth>,
     /// How long a registry may send nothing before the pull fails. The default is 30 s.
-    pub answer_timeout: Option<Duration>,
+    pub response_timeout: Option<Duration>,
     /// Whether the image gets no name, because that for this machine has it.
-    pub nameless: bool,
+    pub unnamed: bool,
     /// Set for the image of an operator's task. The registry must then also send the blobs that only other stacks have cached.
     pub restriction: Option<Restriction>,
 }
@@ -78,21 +78,21 @@ impl ImageStore {
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<Image> {
         let reference = Reference::parse(name)?;
-        let access = &self.inner.registries.under(options.restriction.as_ref());
-        let timeout = options.answer_timeout;
+        let access = &self.inner.registries.with_restriction(options.restriction.as_ref());
+        let timeout = options.response_timeout;
         let (auth, platform) = (options.auth.clone(), options.platform.clone());
-        let (mirrors, own) = Registry::sources(access, &reference, auth, timeout).await?;
+        let (mirrors, upstream) = Registry::sources(access, &reference, auth, timeout).await?;
         let platform = platform.unwrap_or_else(Platform::host);
         for mirror in mirrors {
             match self.pull_from(&mirror, &platform, &options, &progress).await {
                 // Another source would not make room.
-                Err(error) if !matches!(error, ImageError::NoRoom(_)) => {
+                Err(error) if !matches!(error, ImageError::InsufficientSpace(_)) => {
                     tracing::info!(image = name, %error, "a mirror does not help");
                 }
-                pulled => return pulled,
+                result => return result,
             }
         }
-        self.pull_from(&own, &platform, &options, &progress).await
+        self.pull_from(&upstream, &platform, &options, &progress).await
     }
 
     async fn pull_from(
@@ -103,46 +103,48 @@ impl ImageStore {
         progress: &(impl Fn(PullProgress) + Send + Sync),
     ) -> Result<Image> {
         let reference = registry.reference();
-        let found = self.find_manifest(registry, reference, platform).await?;
-        found.manifest.check_kind()?;
+        let resolved = self.resolve_manifest(registry, reference, platform).await?;
+        resolved.manifest.check_config_type()?;
 
-        let config = &found.manifest.config.digest;
+        let config = &resolved.manifest.config.digest;
         let progress = |step: PullProgress| {
             if step.digest != *config {
                 progress(step);
             }
         };
         let mut seen = HashSet::new();
-        let blobs: Vec<Descriptor> = found.manifest.blobs().cloned().collect();
-        let wanted = blobs.clone();
-        self.with_inner(move |inner| inner.check_room_for(wanted.iter())).await?;
-        let wanted = blobs.into_iter().filter(|blob| seen.insert(blob.digest.clone()));
+        let blobs: Vec<Descriptor> = resolved.manifest.blobs().cloned().collect();
+        let required = blobs.clone();
+        self.with_inner(move |inner| inner.check_disk_space_for(required.iter())).await?;
+        let unique_blobs = blobs.into_iter().filter(|blob| seen.insert(blob.digest.clone()));
         let restriction = options.restriction.as_ref();
         let reusable = match restriction {
             Some(restriction) => Some(self.stack_blobs(&restriction.stack).await?),
             None => None,
         };
-        stream::iter(wanted)
+        stream::iter(unique_blobs)
             .map(|blob| {
-                let may_reuse = reusable.as_ref().is_none_or(|own| own.contains(&blob.digest));
-                self.fetch(registry, blob, may_reuse, &progress)
+                let allow_reuse =
+                    reusable.as_ref().is_none_or(|digests| digests.contains(&blob.digest));
+                self.fetch(registry, blob, allow_reuse, &progress)
             })
-            .buffer_unordered(PARALLEL_LAYERS)
+            .buffer_unordered(MAX_CONCURRENT_LAYERS)
             .try_collect::<()>()
             .await?;
 
-        let names = match options.nameless {
+        let names = match options.unnamed {
             true => Names::default(),
-            false => Names::of(reference, &found.pinned).restricted(restriction),
+            false => Names::from_reference(reference, &resolved.pinned).restricted(restriction),
         };
-        let (digest, wanted) = (found.digest.clone(), names.clone());
-        let image = self.with_inner(move |inner| inner.complete(&digest, &wanted)).await?;
+        let (digest, task_names) = (resolved.digest.clone(), names.clone());
+        let image =
+            self.with_inner(move |inner| inner.verify_complete(&digest, &task_names)).await?;
         self.verify_layers(&image, restriction).await?;
         if let Some(top) = image.layers.last() {
             let (digest, step) = (top.digest.clone(), PullStep::Unpacking);
             progress(PullProgress { digest, step, current: top.size, total: top.size });
         }
-        self.name_unpacked(&image, names).await
+        self.unpack_and_tag(&image, names).await
     }
 
     /// Fails unless the registry (`host[:port]`) accepts the credentials. Stores nothing.
@@ -151,18 +153,18 @@ impl ImageStore {
     }
 
     /// Fetches the manifest, by way of an index if there is one, and stores both.
-    async fn find_manifest(
+    async fn resolve_manifest(
         &self,
         registry: &Registry,
         reference: &Reference,
         platform: &Platform,
-    ) -> Result<FoundManifest> {
+    ) -> Result<ResolvedManifest> {
         let (bytes, pinned) = registry.manifest(reference.digest.as_deref()).await?;
         let document = Document::parse(&bytes)?;
         self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
         let index = match document {
             Document::Manifest(manifest) => {
-                return Ok(FoundManifest { digest: pinned.clone(), pinned, manifest });
+                return Ok(ResolvedManifest { digest: pinned.clone(), pinned, manifest });
             }
             Document::Index(index) => index,
         };
@@ -173,7 +175,7 @@ impl ImageStore {
             return Err(ImageError::Unsupported(reason));
         };
         self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
-        Ok(FoundManifest { digest, pinned, manifest })
+        Ok(ResolvedManifest { digest, pinned, manifest })
     }
 
     /// Fetches one blob if it is missing. Pulls that want the same blob of the same registry wait for each other; those from
@@ -182,25 +184,25 @@ impl ImageStore {
         &self,
         registry: &Registry,
         blob: Descriptor,
-        may_reuse: bool,
+        allow_reuse: bool,
         progress: &(impl Fn(PullProgress) + Send + Sync),
     ) -> Result<()> {
         let report = |step, current| {
             let (digest, total) = (blob.digest.clone(), blob.size);
             progress(PullProgress { digest, step, current, total });
         };
-        let part = self.partial(&registry.reference().registry, &blob.digest)?;
-        let turn = Arc::new(self.inner.downloads.lock(&part.to_string_lossy()).await);
-        if may_reuse && self.has_blob(&blob.digest).await {
+        let part = self.partial_path(&registry.reference().registry, &blob.digest)?;
+        let lock = Arc::new(self.inner.downloads.lock(&part.to_string_lossy()).await);
+        if allow_reuse && self.has_blob(&blob.digest).await {
             report(PullStep::Exists, blob.size);
             return Ok(());
         }
         let on_bytes = |current| report(PullStep::Downloading, current);
         let path = self.inner.blobs.path(&blob.digest)?;
-        let download = Download { registry, blob: &blob, part: part.clone(), path, turn };
+        let download = Download { registry, blob: &blob, part: part.clone(), path, lock };
         tokio::select! {
-            done = download.run(&on_bytes) => done?,
-            () = self.has_from_elsewhere(&blob.digest), if may_reuse => {
+            result = download.run(&on_bytes) => result?,
+            () = self.wait_for_blob(&blob.digest), if allow_reuse => {
                 drop(tokio::fs::remove_file(part).await);
             }
         }
@@ -209,27 +211,27 @@ impl ImageStore {
     }
 
     /// Waits until the node has the blob: a faster registry or another node may send it meanwhile.
-    async fn has_from_elsewhere(&self, digest: &str) {
+    async fn wait_for_blob(&self, digest: &str) {
         while !self.has_blob(digest).await {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(BLOB_POLL_INTERVAL).await;
         }
     }
 
     /// The file of an unfinished download, which outlives a restart.
-    fn partial(&self, registry: &str, digest: &str) -> Result<PathBuf> {
-        let dir = self.inner.root.join(PARTIAL);
-        blobs::make_dir(&dir)?;
+    fn partial_path(&self, registry: &str, digest: &str) -> Result<PathBuf> {
+        let dir = self.inner.root.join(PARTIAL_DIR);
+        blobs::create_private_dir(&dir)?;
         Ok(dir.join(partial_name(registry, digest)?))
     }
 }
 
 /// The registry is part of the name, so that no registry can damage the download from another one.
 fn partial_name(registry: &str, digest: &str) -> Result<String> {
-    let registry = digest::of_bytes(registry.as_bytes());
-    Ok(format!("{}-{}", digest::hex_of(digest)?, digest::hex_of(&registry)?))
+    let registry = digest::from_bytes(registry.as_bytes());
+    Ok(format!("{}-{}", digest::hex_part(digest)?, digest::hex_part(&registry)?))
 }
 
-struct FoundManifest {
+struct ResolvedManifest {
     /// The manifest's digest.
     digest: String,
     /// The digest of the document that the name refers to, which is the manifest or an index.

@@ -6,12 +6,12 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use super::error::{ImageError, Result};
 use super::manifest::{Descriptor, Document, Manifest, OCI_INDEX, OCI_MANIFEST};
 use super::reference::Reference;
-use super::registry::{Registry, RegistryAuth, patience};
+use super::registry::{Registry, RegistryAuth, retry};
 use super::{ImageStore, Names, digest};
 use crate::excerpt::excerpt;
 
 /// Layers that are sent at the same time, as many as Docker sends.
-const PARALLEL_LAYERS: usize = 5;
+const MAX_CONCURRENT_LAYERS: usize = 5;
 
 /// The progress of one layer of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub enum PushStep {
 
 /// What the registry has now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pushed {
+pub struct PushResult {
     /// Digest of the manifest.
     pub digest: String,
     /// The manifest's length in bytes.
@@ -50,12 +50,12 @@ impl ImageStore {
         name: &str,
         auth: Option<RegistryAuth>,
         progress: impl Fn(PushProgress) + Clone + Send + Sync + 'static,
-    ) -> Result<Pushed> {
+    ) -> Result<PushResult> {
         let reference = Reference::parse(name)?;
         let name = reference.familiar();
         let image = self.get(&name).await?.digest;
         let bytes = self.document(&name).await?;
-        let (digest, size) = (digest::of_bytes(&bytes), bytes.len() as u64);
+        let (digest, size) = (digest::from_bytes(&bytes), bytes.len() as u64);
         let document = Document::parse(&bytes)?;
         let push = async {
             let registry = Registry::for_push(&self.inner.registries, &reference, auth).await?;
@@ -66,22 +66,22 @@ impl ImageStore {
                 }
                 Document::Index(index) => {
                     for entry in &index.manifests {
-                        self.send_listed(&registry, entry, &progress).await?;
+                        self.send_index_entry(&registry, entry, &progress).await?;
                     }
                     index.media_type.unwrap_or_else(|| OCI_INDEX.to_owned())
                 }
             };
             registry.put_manifest(None, &media_type, bytes).await
         };
-        push.await.map_err(|error| refused(&reference, error))?;
-        let mut names = Names::of(&reference, &digest);
+        push.await.map_err(|error| to_push_error(&reference, error))?;
+        let mut names = Names::from_reference(&reference, &digest);
         names.list = Some(digest.clone()).filter(|digest| *digest != image);
-        self.change(move |inner| inner.record(&image, &names)).await?;
-        Ok(Pushed { digest, size })
+        self.with_catalog_lock(move |inner| inner.record(&image, &names)).await?;
+        Ok(PushResult { digest, size })
     }
 
     /// Sends an image of an index. It has no tag of its own there.
-    async fn send_listed(
+    async fn send_index_entry(
         &self,
         registry: &Registry,
         entry: &Descriptor,
@@ -107,7 +107,7 @@ impl ImageStore {
     ) -> Result<()> {
         stream::iter(manifest.layers.clone())
             .map(|blob| self.send(registry, blob, progress.clone()))
-            .buffer_unordered(PARALLEL_LAYERS)
+            .buffer_unordered(MAX_CONCURRENT_LAYERS)
             .try_collect::<()>()
             .await?;
         self.send(registry, manifest.config.clone(), |_| ()).await
@@ -122,7 +122,7 @@ impl ImageStore {
     ) -> Result<()> {
         let mut failures = 0;
         while let Err(error) = self.send_once(registry, &blob, progress.clone()).await {
-            patience::wait(error, &mut failures).await?;
+            retry::backoff(error, &mut failures).await?;
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl ImageStore {
 }
 
 /// The error of a push instead of that of a pull.
-fn refused(reference: &Reference, error: ImageError) -> ImageError {
+fn to_push_error(reference: &Reference, error: ImageError) -> ImageError {
     let reason = match error {
         ImageError::Unauthorized { reason, .. } => format!("not authorized: {}", excerpt(reason)),
         ImageError::ManagersOnly { .. } => {

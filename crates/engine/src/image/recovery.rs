@@ -12,15 +12,15 @@ impl Inner {
             return Ok(());
         }
         let mut records = Records::default();
-        for digest in self.blobs.short()? {
+        for digest in self.blobs.list_small()? {
             if let Some(record) = self.complete_image(digest) {
                 records.add(record);
             }
         }
-        let found = records.images.len();
-        if found > 0 {
+        let recovered = records.images.len();
+        if recovered > 0 {
             tracing::warn!(
-                found,
+                recovered,
                 "the list of images was lost; the images are kept without their names"
             );
             self.catalog.publish(records)?;

@@ -10,8 +10,8 @@ use super::error::{ImageError, Result};
 const DEFAULT_HOST: &str = "docker.io";
 const DEFAULT_NAMESPACE: &str = "library";
 const DEFAULT_TAG: &str = "latest";
-const MAX_NAME: usize = 255;
-const MAX_TAG: usize = 128;
+const MAX_NAME_LEN: usize = 255;
+const MAX_TAG_LEN: usize = 128;
 
 /// A normalised image name. `busybox` is `docker.io/library/busybox:latest`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,14 +29,14 @@ pub struct Reference {
 impl Reference {
     /// Parses and normalises; says which part is wrong.
     pub fn parse(text: &str) -> Result<Self> {
-        let fail = |reason: &str| ImageError::InvalidReference {
+        let invalid = |reason: &str| ImageError::InvalidReference {
             reference: text.to_owned(),
             reason: reason.to_owned(),
         };
         let (rest, digest) = match text.split_once('@') {
             Some((rest, digest)) => {
-                digest::hex_of(digest)
-                    .map_err(|_| fail("the digest must be sha256: and 64 hexadecimal digits"))?;
+                digest::hex_part(digest)
+                    .map_err(|_| invalid("the digest must be sha256: and 64 hexadecimal digits"))?;
                 (rest, Some(digest.to_owned()))
             }
             None => (text, None),
@@ -46,20 +46,20 @@ impl Reference {
             _ => (rest, None),
         };
         if tag.is_some_and(|tag| !is_tag(tag)) {
-            return Err(fail("a tag is up to 128 letters, digits, '_', '.' and '-'"));
+            return Err(invalid("a tag is up to 128 letters, digits, '_', '.' and '-'"));
         }
         if name.is_empty() {
-            return Err(fail("the name is empty"));
+            return Err(invalid("the name is empty"));
         }
         let (registry, repository) = split_registry(name);
         if !is_host(&registry) {
-            return Err(fail("the registry's host is malformed"));
+            return Err(invalid("the registry's host is malformed"));
         }
-        if repository.len() + registry.len() >= MAX_NAME {
-            return Err(fail("the name is longer than 255 characters"));
+        if repository.len() + registry.len() >= MAX_NAME_LEN {
+            return Err(invalid("the name is longer than 255 characters"));
         }
         if !repository.split('/').all(is_component) {
-            return Err(fail(
+            return Err(invalid(
                 "names are lowercase letters and digits, separated by '.', '_', '-' or '/'",
             ));
         }
@@ -110,9 +110,9 @@ fn split_registry(name: &str) -> (String, String) {
         && (host.contains(['.', ':']) || host == "localhost")
     {
         let host = if host == "index.docker.io" { DEFAULT_HOST } else { host };
-        let plain_official = host == DEFAULT_HOST && !rest.contains('/');
+        let is_official = host == DEFAULT_HOST && !rest.contains('/');
         let repository =
-            if plain_official { format!("{DEFAULT_NAMESPACE}/{rest}") } else { rest.to_owned() };
+            if is_official { format!("{DEFAULT_NAMESPACE}/{rest}") } else { rest.to_owned() };
         return (host.to_owned(), repository);
     }
     let repository =
@@ -121,11 +121,11 @@ fn split_registry(name: &str) -> (String, String) {
 }
 
 fn is_tag(tag: &str) -> bool {
-    let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word_char = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     !tag.is_empty()
-        && tag.len() <= MAX_TAG
-        && tag.bytes().next().is_some_and(word)
-        && tag.bytes().all(|b| word(b) || b == b'.' || b == b'-')
+        && tag.len() <= MAX_TAG_LEN
+        && tag.bytes().next().is_some_and(is_word_char)
+        && tag.bytes().all(|b| is_word_char(b) || b == b'.' || b == b'-')
 }
 
 /// Whether the text is `host[:port]`, as before the first slash of a name.
@@ -150,10 +150,11 @@ pub(super) fn is_host(host: &str) -> bool {
 /// Runs of `[a-z0-9]` separated by one `.`, one or two `_`, or any number of `-`.
 fn is_component(component: &str) -> bool {
     let alnum = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let ends = component.starts_with(alnum) && component.ends_with(alnum);
-    ends && component
-        .split(alnum)
-        .all(|gap| matches!(gap, "" | "." | "_" | "__") || gap.bytes().all(|b| b == b'-'))
+    let has_valid_edges = component.starts_with(alnum) && component.ends_with(alnum);
+    has_valid_edges
+        && component.split(alnum).all(|separator| {
+            matches!(separator, "" | "." | "_" | "__") || separator.bytes().all(|b| b == b'-')
+        })
 }
 
 #[cfg(test)]
@@ -161,8 +162,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_normalised_as_docker_does() {
-        let digest = digest::of_bytes(b"x");
+    fn normalizes_references_like_docker() {
+        let digest = digest::from_bytes(b"x");
         for (text, full, familiar) in [
             ("busybox", "docker.io library/busybox latest", "busybox:latest"),
             ("demo/web:1", "docker.io demo/web 1", "demo/web:1"),
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_names_are_refused_with_the_part_at_fault() {
+    fn parse_error_identifies_invalid_component() {
         for (text, reason) in [
             ("", "empty"),
             (":tag", "empty"),

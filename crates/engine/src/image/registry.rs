@@ -4,13 +4,13 @@
 //! to the token service that the registry names.
 
 mod access;
-mod answer;
 mod auth;
 mod certificate;
-mod known;
 mod mirror;
-pub(super) mod patience;
+mod response;
+pub(super) mod retry;
 mod tls_error;
+mod trusted;
 mod upload;
 
 use std::time::Duration;
@@ -21,12 +21,12 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 
 use self::access::Route;
-pub use self::access::{InsecureRegistry, RegistryAccess, redirects};
-use self::auth::Denial;
+pub use self::access::{InsecureRegistry, RegistryAccess, redirect_policy};
+use self::auth::AuthError;
 pub use self::auth::RegistryAuth;
-pub use self::known::{FindRegistry, KnownRegistries, KnownRegistry};
 pub use self::mirror::Mirror;
-use self::tls_error::Remedies;
+use self::tls_error::TlsHints;
+pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
 use super::blobs::verify;
 use super::digest;
 use super::error::{ImageError, Result};
@@ -39,9 +39,9 @@ const DOCKER_HUB: (&str, &str) = ("docker.io", "registry-1.docker.io");
 /// How long a registry may send nothing before a request fails.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many times [`READ_TIMEOUT`] a whole document may take, so that a registry cannot delay a pull by sending slowly.
-const DOCUMENT_TIMEOUTS: u32 = 4;
+const DOCUMENT_TIMEOUT_FACTOR: u32 = 4;
 /// The accepted formats of manifests, with the preferred ones first.
-const MANIFESTS: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
+const MANIFEST_MEDIA_TYPES: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
 
 /// A client for one repository.
 pub(super) struct Registry {
@@ -55,22 +55,22 @@ pub(super) struct Registry {
     /// The header that the registry has accepted. The lock is never held across an await.
     authorization: Mutex<Option<HeaderValue>>,
     document_timeout: Duration,
-    remedies: Remedies,
+    tls_hints: TlsHints,
     /// Whether this node was told of it, and reaches it by the cluster's networks.
-    is_near: bool,
+    is_cluster_registry: bool,
 }
 
 /// The content of a blob from some offset on.
 pub(super) struct BlobStream {
     /// Whether the registry continues at the offset. If not, it sends the whole blob.
     pub resumed: bool,
-    answer: Response,
+    response: Response,
 }
 
 impl BlobStream {
     /// The next bytes, or why there are none; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        self.answer.chunk().await.map_err(|error| answer::reason(&error))
+        self.response.chunk().await.map_err(|error| response::reason(&error))
     }
 }
 
@@ -80,27 +80,28 @@ impl Registry {
         access: &RegistryAccess,
         reference: &Reference,
         auth: Option<RegistryAuth>,
-        answer_timeout: Option<Duration>,
+        response_timeout: Option<Duration>,
     ) -> Result<Self> {
-        let patience = answer_timeout.unwrap_or(READ_TIMEOUT);
-        let route = access.route(&reference.registry, patience).await?;
-        let auth = auth.or_else(|| access.login(&reference.registry));
-        if auth.is_none() && access.known.find(&reference.registry).is_some() {
+        let timeout = response_timeout.unwrap_or(READ_TIMEOUT);
+        let route = access.route(&reference.registry, timeout).await?;
+        let auth = auth.or_else(|| access.default_credentials(&reference.registry));
+        if auth.is_none() && access.trusted.find(&reference.registry).is_some() {
             let (registry, reference) = (reference.registry.clone(), reference.to_string());
             return Err(ImageError::ManagersOnly { registry, reference });
         }
-        Self::on(route, access, reference, auth, answer_timeout)
+        Self::with_route(route, access, reference, auth, response_timeout)
     }
 
-    fn on(
+    fn with_route(
         route: Route,
         access: &RegistryAccess,
         reference: &Reference,
         auth: Option<RegistryAuth>,
-        answer_timeout: Option<Duration>,
+        response_timeout: Option<Duration>,
     ) -> Result<Self> {
-        let answer_timeout = answer_timeout.unwrap_or(READ_TIMEOUT);
-        let http = route.client(answer_timeout).map_err(|reason| failed(reference, reason))?;
+        let response_timeout = response_timeout.unwrap_or(READ_TIMEOUT);
+        let http =
+            route.client(response_timeout).map_err(|reason| registry_error(reference, reason))?;
         Ok(Self {
             http,
             url: format!("{}{}", route.url(&reference.registry), reference.repository),
@@ -108,9 +109,9 @@ impl Registry {
             auth,
             scope: format!("repository:{}:pull", reference.repository),
             authorization: Mutex::default(),
-            document_timeout: answer_timeout * DOCUMENT_TIMEOUTS,
-            remedies: access.remedies(route.host(&reference.registry), &route),
-            is_near: access.known.find(&reference.registry).is_some(),
+            document_timeout: response_timeout * DOCUMENT_TIMEOUT_FACTOR,
+            tls_hints: access.tls_hints(route.host(&reference.registry), &route),
+            is_cluster_registry: access.trusted.find(&reference.registry).is_some(),
         })
     }
 
@@ -119,13 +120,13 @@ impl Registry {
         access: &RegistryAccess,
         reference: &Reference,
         auth: Option<RegistryAuth>,
-        answer_timeout: Option<Duration>,
+        response_timeout: Option<Duration>,
     ) -> Result<(Vec<Self>, Self)> {
         let mut mirrors = Vec::new();
         for route in access.mirrors(&reference.registry).await? {
-            mirrors.push(Self::on(route, access, reference, None, answer_timeout)?);
+            mirrors.push(Self::with_route(route, access, reference, None, response_timeout)?);
         }
-        Ok((mirrors, Self::for_pull(access, reference, auth, answer_timeout).await?))
+        Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
     }
 
     /// Fetches the manifest or index with this digest, or else that of the reference. Returns it with its digest.
@@ -133,8 +134,8 @@ impl Registry {
         let mut failures = 0;
         loop {
             match self.manifest_once(digest).await {
-                Err(error) => patience::wait(error, &mut failures).await?,
-                found => return found,
+                Err(error) => retry::backoff(error, &mut failures).await?,
+                result => return result,
             }
         }
     }
@@ -143,16 +144,19 @@ impl Registry {
         let expected = digest.or(self.reference.digest.as_deref());
         let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
         let request = self.http.get(format!("{}/manifests/{name}", self.url));
-        let request = request.header(ACCEPT, MANIFESTS.join(", ")).timeout(self.document_timeout);
-        let answer = self.send(request).await?;
-        let what = || format!("the manifest of {}", self.reference);
-        let bytes = answer::read(answer, MAX_JSON).await.map_err(|error| self.broken(&error))?;
+        let request =
+            request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.document_timeout);
+        let response = self.send(request).await?;
+        let subject = || format!("the manifest of {}", self.reference);
+        let bytes = response::read(response, MAX_JSON)
+            .await
+            .map_err(|error| self.transport_error(&error))?;
         let Some(bytes) = bytes else {
-            return Err(ImageError::OverLimit { what: what(), limit: MAX_JSON });
+            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON });
         };
-        let actual = digest::of_bytes(&bytes);
+        let actual = digest::from_bytes(&bytes);
         if let Some(expected) = expected {
-            verify(&what(), expected, &actual)?;
+            verify(&subject(), expected, &actual)?;
         }
         Ok((bytes, actual))
     }
@@ -164,8 +168,8 @@ impl Registry {
             0 => request,
             offset => request.header(RANGE, format!("bytes={offset}-")),
         };
-        let answer = self.send(request).await?;
-        Ok(BlobStream { resumed: answer.status() == StatusCode::PARTIAL_CONTENT, answer })
+        let response = self.send(request).await?;
+        Ok(BlobStream { resumed: response.status() == StatusCode::PARTIAL_CONTENT, response })
     }
 
     pub(super) fn reference(&self) -> &Reference {
@@ -175,20 +179,24 @@ impl Registry {
     /// Sends a request and fails unless the answer is a success. If the registry requires a login, the client logs in and
     /// repeats the request. Later requests use the same login.
     async fn send(&self, request: RequestBuilder) -> Result<Response> {
-        let again = request.try_clone();
-        let mut answer = self.send_once(request).await?;
-        if let (StatusCode::UNAUTHORIZED, Some(again)) = (answer.status(), again) {
-            let (url, headers, auth) = (answer.url(), answer.headers(), self.auth.as_ref());
-            let granted = auth::authorize(&self.http, url, headers, auth, &self.scope).await;
-            let header = granted.map_err(|denial| match denial {
-                Denial::Refused(reason) => self.unauthorized(reason),
-                Denial::Failed(reason) => failed(&self.reference, reason),
-                Denial::NoAnswer(error) => self.broken(&error),
+        let retry = request.try_clone();
+        let mut response = self.send_once(request).await?;
+        if let (StatusCode::UNAUTHORIZED, Some(retry)) = (response.status(), retry) {
+            let (url, headers, auth) = (response.url(), response.headers(), self.auth.as_ref());
+            let result = auth::authorize(&self.http, url, headers, auth, &self.scope).await;
+            let header = result.map_err(|error| match error {
+                AuthError::Denied(reason) => self.unauthorized(reason),
+                AuthError::Failed(reason) => registry_error(&self.reference, reason),
+                AuthError::Transport(error) => self.transport_error(&error),
             })?;
             *self.authorization.lock() = Some(header);
-            answer = self.send_once(again).await?;
+            response = self.send_once(retry).await?;
         }
-        if answer.status().is_success() { Ok(answer) } else { Err(self.error_of(answer).await) }
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.status_error(response).await)
+        }
     }
 
     async fn send_once(&self, request: RequestBuilder) -> Result<Response> {
@@ -197,49 +205,60 @@ impl Registry {
             Some(header) => request.header(AUTHORIZATION, header),
             None => request,
         };
-        request.send().await.map_err(|error| self.broken(&error))
+        request.send().await.map_err(|error| self.transport_error(&error))
     }
 
     /// The error for an answer that is no success.
-    async fn error_of(&self, answer: Response) -> ImageError {
-        let (status, wait) = (answer.status(), patience::told(answer.headers()));
-        let error = answer::error_in(answer).await;
+    async fn status_error(&self, response: Response) -> ImageError {
+        let (status, retry_after) =
+            (response.status(), retry::parse_retry_after(response.headers()));
+        let error = response::read_error(response).await;
         let busy = |reason| {
             let reference = self.reference.to_string();
-            ImageError::Busy { registry: self.reference.registry.clone(), reference, reason, wait }
+            ImageError::Busy {
+                registry: self.reference.registry.clone(),
+                reference,
+                reason,
+                retry_after,
+            }
         };
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
-                busy(format!("its limit of requests is reached: {}", error.text))
+                busy(format!("its limit of requests is reached: {}", error.description))
             }
             StatusCode::BAD_GATEWAY
             | StatusCode::SERVICE_UNAVAILABLE
             | StatusCode::GATEWAY_TIMEOUT => {
-                busy(format!("status {}: {}", status.as_u16(), error.text))
+                busy(format!("status {}: {}", status.as_u16(), error.description))
             }
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => self.unauthorized(error.text),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                self.unauthorized(error.description)
+            }
             StatusCode::NOT_FOUND if error.code != "BLOB_UNKNOWN" => {
                 let reference = self.reference.to_string();
                 ImageError::NotInRegistry { registry: self.reference.registry.clone(), reference }
             }
-            _ => failed(&self.reference, format!("status {}: {}", status.as_u16(), error.text)),
+            _ => registry_error(
+                &self.reference,
+                format!("status {}: {}", status.as_u16(), error.description),
+            ),
         }
     }
 
     /// The error for a request without a complete answer.
-    fn broken(&self, error: &reqwest::Error) -> ImageError {
+    fn transport_error(&self, error: &reqwest::Error) -> ImageError {
         let (registry, reference) = (self.reference.registry.clone(), self.reference.to_string());
         if error.is_timeout() {
             return ImageError::Timeout { registry, reference };
         }
-        if let Some(reason) = self.remedies.explain(error) {
+        if let Some(reason) = self.tls_hints.explain(error) {
             return ImageError::Untrusted { reference, reason };
         }
-        let reason = answer::reason(error);
-        if error.is_connect() && self.is_near {
+        let reason = response::reason(error);
+        if error.is_connect() && self.is_cluster_registry {
             // The node may have joined just now: its networks come a moment later.
             let reason = format!("this node does not reach it: {reason}");
-            ImageError::Busy { registry, reference, reason, wait: None }
+            ImageError::Busy { registry, reference, reason, retry_after: None }
         } else if error.is_connect() {
             ImageError::Unreachable { registry, reference, reason }
         } else {
@@ -253,7 +272,7 @@ impl Registry {
     }
 }
 
-fn failed(reference: &Reference, reason: String) -> ImageError {
+fn registry_error(reference: &Reference, reason: String) -> ImageError {
     let (registry, reference) = (reference.registry.clone(), reference.to_string());
     ImageError::Registry { registry, reference, reason }
 }
@@ -265,17 +284,17 @@ pub(super) async fn log_in(
     auth: &RegistryAuth,
 ) -> Result<()> {
     let route = access.route(registry, READ_TIMEOUT).await?;
-    let outcome = async {
-        let http = route.client(READ_TIMEOUT).map_err(Denial::Failed)?;
+    let result = async {
+        let http = route.client(READ_TIMEOUT).map_err(AuthError::Failed)?;
         auth::check(&http, &route.url(registry), auth).await
     };
-    outcome.await.map_err(|denial| {
-        let reason = match denial {
-            Denial::Refused(reason) | Denial::Failed(reason) => reason,
-            Denial::NoAnswer(error) => access
-                .remedies(registry, &route)
+    result.await.map_err(|error| {
+        let reason = match error {
+            AuthError::Denied(reason) | AuthError::Failed(reason) => reason,
+            AuthError::Transport(error) => access
+                .tls_hints(registry, &route)
                 .explain(&error)
-                .unwrap_or_else(|| answer::reason(&error)),
+                .unwrap_or_else(|| response::reason(&error)),
         };
         ImageError::Login { registry: registry.to_owned(), reason }
     })

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 
 use super::error::{ImageError, Result};
-use super::list::MAX_LISTED;
+use super::index::MAX_INDEX_ENTRIES;
 use super::manifest::{Descriptor, Document};
 use super::reference::Reference;
 use super::registry::Registry;
@@ -17,8 +17,9 @@ use super::{ImageStore, Restriction};
 impl ImageStore {
     /// Returns whether `name` is in the cluster registry, and this node may use its credentials for it under the restriction.
     pub fn can_relay(&self, name: &str, restriction: Option<&Restriction>) -> bool {
-        let access = self.inner.registries.under(restriction);
-        Reference::parse(name).is_ok_and(|reference| access.login(&reference.registry).is_some())
+        let access = self.inner.registries.with_restriction(restriction);
+        Reference::parse(name)
+            .is_ok_and(|reference| access.default_credentials(&reference.registry).is_some())
     }
 
     /// Returns the digest of the manifest or index that `name` refers to in its registry.
@@ -49,7 +50,7 @@ impl ImageStore {
                     }
                 }
                 Document::Index(index) if next.is_none() => {
-                    let entries = index.manifests.into_iter().take(MAX_LISTED);
+                    let entries = index.manifests.into_iter().take(MAX_INDEX_ENTRIES);
                     pending.extend(entries.map(|entry| Some(entry.digest)));
                 }
                 Document::Index(_) => {}

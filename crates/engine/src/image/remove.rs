@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::SystemTime;
 
 use super::catalog::{Record, Records, repository};
-use super::error::{Doing, ImageError, Result};
-use super::pull::PARTIAL;
+use super::error::{ImageError, IoContext, Result};
+use super::pull::PARTIAL_DIR;
 use super::reference::Reference;
 use super::{ImageStore, Inner, blobs};
 
@@ -31,7 +31,7 @@ impl ImageStore {
         in_use: HashSet<String>,
     ) -> Result<Vec<Removed>> {
         let name = name.to_owned();
-        self.change(move |inner| inner.remove(&name, force, &in_use)).await
+        self.with_catalog_lock(move |inner| inner.remove(&name, force, &in_use)).await
     }
 }
 
@@ -43,64 +43,69 @@ impl Inner {
         let conflict = |reason: &str| {
             Err(ImageError::Conflict { image: name.to_owned(), reason: reason.to_owned() })
         };
-        let tag = tag_meant(&record, name);
+        let tag = matching_tag(&record, name);
         if tag.is_none() && record.tags.len() > 1 && !force {
             return conflict("it has several names; remove them one by one, or use force");
         }
-        let gone = match tag {
+        let untagged = match tag {
             Some(tag) if record.tags.len() > 1 => with_digests(&record, tag),
             _ => record.tags.iter().chain(&record.digests).cloned().collect(),
         };
-        let last = record.tags.iter().all(|tag| gone.contains(tag));
-        let used = in_use.contains(&record.id);
-        if last && used && !force {
+        let is_last = record.tags.iter().all(|tag| untagged.contains(tag));
+        let is_used = in_use.contains(&record.id);
+        if is_last && is_used && !force {
             return conflict("a container uses it; remove the container first, or use force");
         }
-        let mut removed: Vec<Removed> = gone.iter().cloned().map(Removed::Untagged).collect();
+        let mut removed: Vec<Removed> = untagged.iter().cloned().map(Removed::Untagged).collect();
         records.images.retain_mut(|image| {
             if image.digest != record.digest {
                 return true;
             }
-            image.tags.retain(|tag| !gone.contains(tag));
-            image.digests.retain(|digest| last && used || !gone.contains(digest));
-            !last || used
+            image.tags.retain(|tag| !untagged.contains(tag));
+            image.digests.retain(|digest| is_last && is_used || !untagged.contains(digest));
+            !is_last || is_used
         });
-        records.lists.retain(|tag, _| !gone.contains(tag));
-        let (others, mut lost) = (records.clone(), self.lost(&before, &records));
-        lost.extend(gone.iter().filter_map(|name| Some(name.split_once('@')?.1.to_owned())));
+        records.lists.retain(|tag, _| !untagged.contains(tag));
+        let (remaining, mut orphaned) =
+            (records.clone(), self.orphaned_index_blobs(&before, &records));
+        orphaned
+            .extend(untagged.iter().filter_map(|name| Some(name.split_once('@')?.1.to_owned())));
         self.catalog.publish(records)?;
-        if last && !used {
-            self.remove_content(&record, &others)?;
+        if is_last && !is_used {
+            self.remove_content(&record, &remaining)?;
             removed.push(Removed::Deleted(record.id));
         }
-        self.remove_unneeded(&lost)?;
+        self.remove_unreferenced(&orphaned)?;
         Ok(removed)
     }
 
     /// Removes the blobs and layers of an image that no other image needs.
-    pub(super) fn remove_content(&self, record: &Record, others: &Records) -> Result<()> {
+    pub(super) fn remove_content(&self, record: &Record, remaining: &Records) -> Result<()> {
         let manifest = self.manifest(&record.digest)?;
         let image = self.image(record)?;
-        let (kept_blobs, kept_chains) = self.needed(others);
+        let (live_blobs, live_chains) = self.referenced_content(remaining);
         for layer in &image.layers {
-            if !kept_chains.contains(&layer.chain_id) {
+            if !live_chains.contains(&layer.chain_id) {
                 self.layers.remove(&layer.chain_id)?;
             }
         }
-        let own = manifest.blobs().map(|blob| blob.digest.as_str());
-        let own = own.chain([record.digest.as_str()]).chain(record.pinned());
-        for digest in own.filter(|digest| !kept_blobs.contains(*digest)) {
+        let digests = manifest.blobs().map(|blob| blob.digest.as_str());
+        let digests = digests.chain([record.digest.as_str()]).chain(record.pinned_digests());
+        for digest in digests.filter(|digest| !live_blobs.contains(*digest)) {
             self.blobs.remove(digest)?;
         }
         Ok(())
     }
 
     /// Digests of blobs and chain ids that the recorded images need, and builds.
-    pub(super) fn needed(&self, records: &Records) -> (HashSet<String>, HashSet<String>) {
+    pub(super) fn referenced_content(
+        &self,
+        records: &Records,
+    ) -> (HashSet<String>, HashSet<String>) {
         let (mut blobs, mut chains) = (HashSet::new(), HashSet::new());
         for record in &records.images {
             blobs.extend([record.digest.clone(), record.id.clone()]);
-            blobs.extend(record.pinned().map(str::to_owned));
+            blobs.extend(record.pinned_digests().map(str::to_owned));
             match (self.manifest(&record.digest), self.image(record)) {
                 (Ok(manifest), Ok(image)) => {
                     blobs.extend(manifest.layers.into_iter().map(|layer| layer.digest));
@@ -111,9 +116,9 @@ impl Inner {
                 }
             }
         }
-        blobs.extend(records.lists.values().flat_map(|index| self.blobs_of_list(index)));
-        let held = self.held.lock().values().flatten().cloned().collect::<Vec<_>>();
-        for layer in self.steps.layers().into_iter().chain(held) {
+        blobs.extend(records.lists.values().flat_map(|index| self.index_blobs(index)));
+        let leased = self.leases.lock().values().flatten().cloned().collect::<Vec<_>>();
+        for layer in self.steps.layers().into_iter().chain(leased) {
             blobs.insert(layer.digest);
             chains.insert(layer.chain_id);
         }
@@ -123,15 +128,15 @@ impl Inner {
     /// Removes what a crash or an abandoned transfer left: unpacked layers of no image, and blobs
     /// of no image and unfinished downloads written before `deadline`. Only while nothing else uses the store.
     pub(super) fn remove_orphans(&self, deadline: SystemTime) -> Result<()> {
-        let (blobs, chains) = self.needed(&self.catalog.records());
-        for chain in self.layers.all()?.iter().filter(|chain| !chains.contains(*chain)) {
+        let (blobs, chains) = self.referenced_content(&self.catalog.records());
+        for chain in self.layers.chain_ids()?.iter().filter(|chain| !chains.contains(*chain)) {
             self.layers.remove(chain)?;
         }
         for digest in self.blobs.older_than(deadline)?.iter().filter(|d| !blobs.contains(*d)) {
             self.blobs.remove(digest)?;
         }
-        for path in blobs::older_than(&self.root.join(PARTIAL), deadline)? {
-            std::fs::remove_file(&path).doing(|| format!("remove {}", path.display()))?;
+        for path in blobs::older_than(&self.root.join(PARTIAL_DIR), deadline)? {
+            std::fs::remove_file(&path).context(|| format!("remove {}", path.display()))?;
         }
         Ok(())
     }
@@ -139,18 +144,18 @@ impl Inner {
 
 /// A tag, and if it is the last one of its repository, the digests by which the image is known there.
 fn with_digests(record: &Record, tag: String) -> BTreeSet<String> {
-    let is_there = |name: &&String| repository(name) == repository(&tag);
-    let is_last = record.tags.iter().filter(is_there).count() == 1;
-    let mut gone: BTreeSet<String> = match is_last {
-        true => record.digests.iter().filter(is_there).cloned().collect(),
+    let in_repository = |name: &&String| repository(name) == repository(&tag);
+    let is_last = record.tags.iter().filter(in_repository).count() == 1;
+    let mut untagged: BTreeSet<String> = match is_last {
+        true => record.digests.iter().filter(in_repository).cloned().collect(),
         false => BTreeSet::new(),
     };
-    gone.insert(tag);
-    gone
+    untagged.insert(tag);
+    untagged
 }
 
 /// The familiar tag that `name` spells, unless it is an id or a digest.
-fn tag_meant(record: &Record, name: &str) -> Option<String> {
+fn matching_tag(record: &Record, name: &str) -> Option<String> {
     let familiar = Reference::parse(name).ok().filter(|r| r.digest.is_none())?.familiar();
     record.tags.contains(&familiar).then_some(familiar)
 }

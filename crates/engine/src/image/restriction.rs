@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use super::blobs::{MAX_BLOB, verify};
 use super::catalog::{Record, Records, repository};
 use super::digest::HashingReader;
-use super::error::{Doing, ImageError, Result};
+use super::error::{ImageError, IoContext, Result};
 use super::reference::Reference;
 use super::{Image, ImageStore, Inner, Layer, compression};
 
@@ -53,14 +53,14 @@ impl ImageStore {
             let records = inner.catalog.records();
             let record = match records.find_allowed(&name, restriction.as_ref()) {
                 Err(ImageError::NotFound(_)) => return Ok(false),
-                found => found?,
+                result => result?,
             };
             // Only lists that an admin assembled count. An index from a registry can name any manifest.
-            let listed = records.list(&name).map(|index| inner.blobs_of_list(index));
+            let index_blobs = records.index_digest(&name).map(|index| inner.index_blobs(index));
             let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
             Ok((is_pinned && record.has_digest(&digest))
-                || inner.blobs_of_record(record).contains(&digest)
-                || listed.is_some_and(|blobs| blobs.contains(&digest)))
+                || inner.record_blobs(record).contains(&digest)
+                || index_blobs.is_some_and(|blobs| blobs.contains(&digest)))
         })
         .await
     }
@@ -70,7 +70,7 @@ impl ImageStore {
         let stack = stack.to_owned();
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
-            Ok(records.of_stack(&stack).flat_map(|record| inner.blobs_of_record(record)).collect())
+            Ok(records.stack_images(&stack).flat_map(|record| inner.record_blobs(record)).collect())
         })
         .await
     }
@@ -86,7 +86,7 @@ impl ImageStore {
         let (layers, stack) = (image.layers.clone(), restriction.stack.clone());
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
-            let images = records.of_stack(&stack).filter_map(|record| inner.image(record).ok());
+            let images = records.stack_images(&stack).filter_map(|record| inner.image(record).ok());
             let key = |layer: &Layer| (layer.digest.clone(), layer.diff_id.clone());
             let mut verified: HashSet<_> =
                 images.flat_map(|image| image.layers).map(|layer| key(&layer)).collect();
@@ -101,39 +101,39 @@ impl Records {
     fn find_allowed(&self, name: &str, restriction: Option<&Restriction>) -> Result<&Record> {
         let Some(restriction) = restriction else { return self.find(name) };
         let reference = Reference::parse(name)?;
-        let (tag, wanted) = (reference.familiar(), reference.familiar_name());
+        let (tag, requested_repository) = (reference.familiar(), reference.familiar_name());
         let is_named = |record: &&Record| match &reference.digest {
             Some(digest) => record.has_digest(digest),
             None => record.tags.contains(&tag),
         };
         let is_allowed = |record: &&Record| {
             let mut names = record.tags.iter().chain(&record.digests);
-            let is_in_repository = names.any(|name| repository(name) == wanted)
-                || record.former_repositories.contains(&wanted);
+            let is_in_repository = names.any(|name| repository(name) == requested_repository)
+                || record.former_repositories.contains(&requested_repository);
             record.stacks.contains(&restriction.stack)
                 || (restriction.repository_allowed && is_in_repository)
         };
-        let found = self.images.iter().filter(is_named).find(is_allowed);
-        found.ok_or_else(|| ImageError::NotFound(name.to_owned()))
+        let result = self.images.iter().filter(is_named).find(is_allowed);
+        result.ok_or_else(|| ImageError::NotFound(name.to_owned()))
     }
 
-    fn of_stack<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Record> {
+    fn stack_images<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Record> {
         self.images.iter().filter(move |record| record.stacks.contains(stack))
     }
 }
 
 impl Inner {
     /// Returns the digests of an image's manifest, configuration and layers; none if the manifest is unreadable.
-    fn blobs_of_record(&self, record: &Record) -> Vec<String> {
+    fn record_blobs(&self, record: &Record) -> Vec<String> {
         let Ok(manifest) = self.manifest(&record.digest) else { return Vec::new() };
         manifest.blobs().map(|blob| &blob.digest).chain([&record.digest]).cloned().collect()
     }
 
     fn verify_layer(&self, layer: &Layer) -> Result<()> {
-        let doing = || format!("read layer {}", layer.digest);
+        let context = || format!("read layer {}", layer.digest);
         let (file, _) = self.blobs.open_blob(&layer.digest)?;
-        let (plain, _) = compression::plain(file).doing(doing)?;
-        let (actual, size) = HashingReader::new(plain, MAX_BLOB).finish().doing(doing)?;
+        let (decoded, _) = compression::decompress(file).context(context)?;
+        let (actual, size) = HashingReader::new(decoded, MAX_BLOB).finish().context(context)?;
         // A chain id is the digest of a short text. As a base layer, that text would select another image's unpacked layer.
         if (1..TAR_BLOCK).contains(&size) {
             return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));

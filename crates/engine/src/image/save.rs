@@ -8,14 +8,14 @@ use std::io::Write;
 
 use serde_json::json;
 
-use super::error::{Doing, ImageError, Result};
-use super::making::Parts;
+use super::error::{ImageError, IoContext, Result};
+use super::lease::ImageParts;
 use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Platform};
 use super::reference::Reference;
 use super::{ImageStore, Inner, digest};
 
 /// What an archive gets, by the digest of its manifest and that of its index, if it has one. With its names there.
-type Wanted = BTreeMap<(String, Option<String>), BTreeSet<String>>;
+type Selection = BTreeMap<(String, Option<String>), BTreeSet<String>>;
 
 impl ImageStore {
     /// Writes the images with these names into one archive. An image that is named by its id has no name there. Returns the
@@ -29,7 +29,7 @@ impl ImageStore {
     /// the digest of their manifest or index.
     pub async fn export(
         &self,
-        images: Vec<Parts>,
+        images: Vec<ImageParts>,
         names: &[String],
         writer: impl Write + Send + 'static,
     ) -> Result<String> {
@@ -39,7 +39,7 @@ impl ImageStore {
         let (digest, documents) =
             self.with_inner(move |inner| inner.export(images, names, writer)).await?;
         // Only the archive needs them, unless an image has the same ones.
-        self.change(move |inner| inner.remove_unneeded(&documents)).await?;
+        self.with_catalog_lock(move |inner| inner.remove_unreferenced(&documents)).await?;
         Ok(digest)
     }
 }
@@ -47,62 +47,68 @@ impl ImageStore {
 impl Inner {
     fn save<W: Write>(&self, names: &[String], writer: W) -> Result<W> {
         let records = self.catalog.records();
-        let mut wanted = Wanted::new();
+        let mut selection = Selection::new();
         for name in names {
             let record = records.find(name)?;
-            let key = (record.digest.clone(), records.list(name).cloned());
+            let key = (record.digest.clone(), records.index_digest(name).cloned());
             let familiar = Reference::parse(name).map(|reference| reference.familiar());
             let familiar = familiar.ok().filter(|familiar| record.tags.contains(familiar));
-            wanted.entry(key).or_default().extend(familiar);
+            selection.entry(key).or_default().extend(familiar);
         }
-        self.write_archive(wanted, writer)
+        self.write_archive(selection, writer)
     }
 
     /// Gives the digest of what was written, and those of documents that were made for that.
     fn export(
         &self,
-        images: Vec<Parts>,
+        images: Vec<ImageParts>,
         names: BTreeSet<String>,
         writer: impl Write,
     ) -> Result<(String, BTreeSet<String>)> {
         let (mut entries, mut documents) = (Vec::new(), BTreeSet::new());
-        for Parts { new, layers, history } in images {
+        for ImageParts { new, layers, history } in images {
             let digest = self.assemble(new, &layers, history)?;
             documents.insert(self.manifest(&digest)?.config.digest);
             documents.insert(digest.clone());
-            entries.push(self.entry(&digest)?);
+            entries.push(self.index_entry(&digest)?);
         }
-        let nothing = || ImageError::Invalid("there is no image to write".to_owned());
-        let first = entries.first().ok_or_else(nothing)?;
-        let own = entries.iter().find(|entry| {
-            entry.platform.as_ref().is_some_and(|platform| platform.fits(&Platform::host()))
+        let no_images = || ImageError::Invalid("there is no image to write".to_owned());
+        let first = entries.first().ok_or_else(no_images)?;
+        let default_image = entries.iter().find(|entry| {
+            entry
+                .platform
+                .as_ref()
+                .is_some_and(|platform| platform.is_compatible_with(&Platform::host()))
         });
-        let own = own.unwrap_or(first).digest.clone();
+        let default_image = default_image.unwrap_or(first).digest.clone();
         let index = match entries.len() {
             1 => None,
             _ => Some(self.store_index(entries)?.0),
         };
         documents.extend(index.clone());
-        let digest = index.clone().unwrap_or_else(|| own.clone());
-        self.write_archive([((own, index), names)].into(), writer)?;
+        let digest = index.clone().unwrap_or_else(|| default_image.clone());
+        self.write_archive([((default_image, index), names)].into(), writer)?;
         Ok((digest, documents))
     }
 
-    fn write_archive<W: Write>(&self, wanted: Wanted, writer: W) -> Result<W> {
+    fn write_archive<W: Write>(&self, selection: Selection, writer: W) -> Result<W> {
         let mut archive = Archive { builder: tar::Builder::new(writer), written: BTreeSet::new() };
         let (mut index, mut items) = (Vec::new(), Vec::new());
-        for ((digest, list), tags) in wanted {
+        for ((digest, list), tags) in selection {
             let manifest = self.manifest(&digest)?;
             for digest in manifest.blobs().map(|b| b.digest.as_str()).chain([&*digest]) {
                 archive.blob(self, digest)?;
             }
             // Others of the list may be in its registry only.
-            let listed = list.iter().flat_map(|list| self.blobs_of_list(list));
-            for digest in listed.filter(|digest| self.blobs.has(digest)) {
+            let index_blobs = list.iter().flat_map(|list| self.index_blobs(list));
+            for digest in index_blobs.filter(|digest| self.blobs.has(digest)) {
                 archive.blob(self, &digest)?;
             }
-            index.extend(named_entries(&self.top(list.as_ref().unwrap_or(&digest))?, &tags)?);
-            let path = |digest: &str| Ok(format!("blobs/sha256/{}", digest::hex_of(digest)?));
+            index.extend(named_entries(
+                &self.top_level_descriptor(list.as_ref().unwrap_or(&digest))?,
+                &tags,
+            )?);
+            let path = |digest: &str| Ok(format!("blobs/sha256/{}", digest::hex_part(digest)?));
             let layers = manifest.layers.iter().map(|layer| path(&layer.digest));
             items.push(json!({
                 "Config": path(&manifest.config.digest)?,
@@ -115,17 +121,17 @@ impl Inner {
         archive.document("index.json", &index)?;
         archive.document("manifest.json", &items)?;
         archive.document("oci-layout", &json!({ "imageLayoutVersion": "1.0.0" }))?;
-        archive.builder.into_inner().doing(|| "write the image archive".to_owned())
+        archive.builder.into_inner().context(|| "write the image archive".to_owned())
     }
 
     /// What the archive's index says of a manifest or an index.
-    fn top(&self, digest: &str) -> Result<Descriptor> {
+    fn top_level_descriptor(&self, digest: &str) -> Result<Descriptor> {
         let bytes = self.blobs.read_json(digest)?;
-        let (media_type, usual) = match Document::parse(&bytes)? {
+        let (media_type, default_type) = match Document::parse(&bytes)? {
             Document::Manifest(manifest) => (manifest.media_type, OCI_MANIFEST),
             Document::Index(index) => (index.media_type, OCI_INDEX),
         };
-        let media_type = media_type.as_deref().unwrap_or(usual);
+        let media_type = media_type.as_deref().unwrap_or(default_type);
         Ok(Descriptor::new(media_type, digest.to_owned(), bytes.len() as u64))
     }
 }
@@ -137,9 +143,9 @@ fn named_entries(entry: &Descriptor, tags: &BTreeSet<String>) -> Result<Vec<Desc
     let named = |tag: &String| {
         let reference = Reference::parse(tag)?;
         let tag = reference.tag.unwrap_or_default();
-        let whole = format!("{}/{}:{tag}", reference.registry, reference.repository);
+        let full_name = format!("{}/{}:{tag}", reference.registry, reference.repository);
         let mut entry = entry.clone();
-        entry.annotations.insert("io.containerd.image.name".to_owned(), whole);
+        entry.annotations.insert("io.containerd.image.name".to_owned(), full_name);
         entry.annotations.insert("org.opencontainers.image.ref.name".to_owned(), tag);
         Ok(entry)
     };
@@ -155,7 +161,7 @@ impl<W: Write> Archive<W> {
     fn blob(&mut self, inner: &Inner, digest: &str) -> Result<()> {
         if self.written.insert(digest.to_owned()) {
             let (file, size) = inner.blobs.open_blob(digest)?;
-            let name = format!("blobs/sha256/{}", digest::hex_of(digest)?);
+            let name = format!("blobs/sha256/{}", digest::hex_part(digest)?);
             self.file(&name, size, file)?;
         }
         Ok(())
@@ -174,6 +180,6 @@ impl<W: Write> Archive<W> {
         header.set_mtime(0);
         self.builder
             .append_data(&mut header, name, content)
-            .doing(|| "write the image archive".to_owned())
+            .context(|| "write the image archive".to_owned())
     }
 }

@@ -21,7 +21,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_docker_archive_has_the_same_digest_on_every_node() {
+async fn docker_archive_digest_is_deterministic() {
     let (_a, one) = store().await;
     let (_b, two) = store().await;
     let first = load(&one, "web:1", &layer("x")).await;
@@ -36,7 +36,7 @@ async fn a_docker_archive_has_the_same_digest_on_every_node() {
 }
 
 #[tokio::test]
-async fn compressed_layers_and_archives_are_loaded_and_unpacked() {
+async fn loads_compressed_layers_and_archives() {
     let (_dir, store) = store().await;
     let (low, high) = (layer("low"), RawTar::default().file("etc/.wh.name", b"").finish());
     let high_zstd = zstd::encode_all(&high[..], 0).unwrap();
@@ -53,7 +53,7 @@ async fn compressed_layers_and_archives_are_loaded_and_unpacked() {
 }
 
 #[tokio::test]
-async fn concurrent_callers_unpack_a_layer_once() {
+async fn concurrent_callers_unpack_layer_once() {
     let (dir, store) = store().await;
     load(&store, "web:1", &layer("x")).await;
     let image = store.get("web:1").await.unwrap();
@@ -65,7 +65,7 @@ async fn concurrent_callers_unpack_a_layer_once() {
 }
 
 #[tokio::test]
-async fn an_archive_whose_layer_is_not_what_its_configuration_says_is_refused() {
+async fn rejects_invalid_archives() {
     let (dir, store) = store().await;
     let archive = docker_archive("bad:1", &[(layer("promised"), layer("delivered"))]);
     let error = store.load(Cursor::new(archive)).await.unwrap_err();
@@ -79,7 +79,7 @@ async fn an_archive_whose_layer_is_not_what_its_configuration_says_is_refused() 
 }
 
 #[tokio::test]
-async fn the_names_in_an_archive_are_counted_before_anything_else() {
+async fn rejects_too_many_names_before_reading_config() {
     let (_dir, store) = store().await;
     let names: Vec<String> = (0..2000).map(|number| format!("z{number}:1")).collect();
     // The configuration is not there, which is found out later.
@@ -90,31 +90,31 @@ async fn the_names_in_an_archive_are_counted_before_anything_else() {
 }
 
 #[tokio::test]
-async fn names_and_images_survive_a_restart_and_leftovers_do_not() {
+async fn restart_keeps_images_and_removes_temp_files() {
     let (dir, store) = store().await;
     load(&store, "web:1", &layer("x")).await;
     store.tag("web:1", "registry.example/team/web:stable").await.unwrap();
     let root = dir.path().join("images");
     std::fs::create_dir_all(root.join("tmp/half/diff")).unwrap();
     drop(store);
-    let again = ImageStore::open(root.clone(), RegistryAccess::default()).await.unwrap();
+    let reopened = ImageStore::open(root.clone(), RegistryAccess::default()).await.unwrap();
     assert_eq!(count(&root.join("tmp")), 0);
-    let list = again.list().await.unwrap();
+    let list = reopened.list().await.unwrap();
     assert_eq!(list[0].repo_tags, ["registry.example/team/web:stable", "web:1"]);
-    let image = again.get(&list[0].id[7..15]).await.unwrap();
-    assert_eq!(again.unpacked(&image).await.unwrap().len(), 1);
+    let image = reopened.get(&list[0].id[7..15]).await.unwrap();
+    assert_eq!(reopened.unpacked(&image).await.unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn a_power_cut_at_any_write_costs_no_image() {
+async fn images_survive_power_loss_at_any_write() {
     let (dir, store) = store().await;
     let copies = tempfile::tempdir().unwrap();
     let digest = load(&store, "web:1", &layer("x")).await.digest;
-    let cuts = swarm_room::PowerCuts::record(dir.path(), copies.path());
+    let cuts = swarm_disk::PowerCutRecorder::record(dir.path(), copies.path());
     load(&store, "web:2", &layer("y")).await;
     store.tag("web:1", "web:3").await.unwrap();
     store.remove("web:2", false, HashSet::new()).await.unwrap();
-    let copies = cuts.end().unwrap();
+    let copies = cuts.finish().unwrap();
     assert!(copies.len() >= 12, "{copies:?}");
     for copy in copies {
         let root = copy.join("images");
@@ -127,33 +127,33 @@ async fn a_power_cut_at_any_write_costs_no_image() {
 }
 
 #[tokio::test]
-async fn a_store_without_its_list_of_images_loses_only_their_names() {
-    let damages: [fn(&Path); 3] = [
+async fn lost_catalog_preserves_image_content() {
+    let corruptions: [fn(&Path); 3] = [
         |file| std::fs::write(file, "").unwrap(),
         |file| std::fs::write(file, r#"{"images": [{"dig"#).unwrap(),
         |file| std::fs::remove_file(file).unwrap(),
     ];
-    for damage in damages {
+    for corrupt in corruptions {
         let (dir, store) = store().await;
         let digest = load(&store, "web:1", &layer("x")).await.digest;
         store.unpacked(&store.get("web:1").await.unwrap()).await.unwrap();
         drop(store);
         let root = dir.path().join("images");
-        damage(&root.join("images.json"));
-        let again = ImageStore::open(root.clone(), RegistryAccess::default()).await.unwrap();
-        assert!(matches!(again.get("web:1").await, Err(ImageError::NotFound(_))));
-        again.tag(&digest, "web:1").await.unwrap();
-        assert_eq!(again.get("web:1").await.unwrap().digest, digest);
+        corrupt(&root.join("images.json"));
+        let reopened = ImageStore::open(root.clone(), RegistryAccess::default()).await.unwrap();
+        assert!(matches!(reopened.get("web:1").await, Err(ImageError::NotFound(_))));
+        reopened.tag(&digest, "web:1").await.unwrap();
+        assert_eq!(reopened.get("web:1").await.unwrap().digest, digest);
         assert_eq!(count(&root.join("layers")), 1);
     }
 }
 
 #[tokio::test]
-async fn an_imported_root_file_system_runs_as_it_was_told() {
+async fn import_applies_config_changes() {
     let (_dir, store) = store().await;
     let new = |name| {
         let mut new = NewImage::named(name);
-        new.config.change(&["CMD [\"sh\"]", "USER 7:8", "EXPOSE 80 53/udp"]).unwrap();
+        new.config.apply_changes(&["CMD [\"sh\"]", "USER 7:8", "EXPOSE 80 53/udp"]).unwrap();
         new
     };
     let tar = gzip(&layer("x"));
@@ -161,8 +161,8 @@ async fn an_imported_root_file_system_runs_as_it_was_told() {
     assert_eq!(image.repo_tags, ["my/rootfs:latest"]);
     assert_eq!(image.config.user, "7:8");
     assert_eq!(image.config.exposed_ports.keys().collect::<Vec<_>>(), ["53/udp", "80/tcp"]);
-    let again = store.import(Cursor::new(tar), new("other")).await.unwrap();
-    assert_eq!(again.digest, image.digest);
+    let second = store.import(Cursor::new(tar), new("other")).await.unwrap();
+    assert_eq!(second.digest, image.digest);
     let mut bzip2 = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
     bzip2.write_all(&layer("x")).unwrap();
     let plain = store.import(Cursor::new(bzip2.finish().unwrap()), new("plain")).await.unwrap();
@@ -170,56 +170,56 @@ async fn an_imported_root_file_system_runs_as_it_was_told() {
 }
 
 #[tokio::test]
-async fn a_bad_import_leaves_nothing_and_keeps_the_name_where_it_was() {
+async fn failed_import_keeps_existing_tag_and_blobs() {
     let (dir, store) = store().await;
     let good = load(&store, "web:1", &layer("x")).await;
     let blobs = count(&dir.path().join("images/blobs/sha256"));
-    let evil = RawTar::default().file("../evil", b"x").finish();
-    let error = store.import(Cursor::new(evil), NewImage::named("web:1")).await;
+    let malicious = RawTar::default().file("../evil", b"x").finish();
+    let error = store.import(Cursor::new(malicious), NewImage::named("web:1")).await;
     assert!(matches!(error.unwrap_err(), ImageError::UnsafeEntry { .. }));
     assert_eq!(store.get("web:1").await.unwrap().digest, good.digest);
     assert_eq!(count(&dir.path().join("images/blobs/sha256")), blobs);
 }
 
 #[tokio::test]
-async fn an_image_travels_to_another_node_by_digest() {
-    let (_a, from) = store().await;
-    let (_b, to) = store().await;
-    let digest = load(&from, "web:1", &layer("x")).await.digest;
+async fn transfers_image_between_stores_by_digest() {
+    let (_a, source) = store().await;
+    let (_b, target) = store().await;
+    let digest = load(&source, "web:1", &layer("x")).await.digest;
     let name = format!("web:1@{digest}");
-    let error = to.commit(&name, &digest, None).await.unwrap_err().to_string();
+    let error = target.commit(&name, &digest, None).await.unwrap_err().to_string();
     assert_eq!(error, format!("image web@{digest} is incomplete: blob {digest} is missing"));
 
     let copy = async |digest: &str| {
-        let (file, size) = from.open_blob(digest).await.unwrap();
+        let (file, size) = source.open_blob(digest).await.unwrap();
         let reader = tokio::fs::File::from_std(file).take(size);
-        to.put_blob(digest, reader).await.unwrap();
+        target.put_blob(digest, reader).await.unwrap();
     };
     copy(&digest).await;
-    let needed = to.manifest_blobs(&digest).await.unwrap();
-    let missing = to.commit(&name, &digest, None).await.unwrap_err();
+    let needed = target.manifest_blobs(&digest).await.unwrap();
+    let missing = target.commit(&name, &digest, None).await.unwrap_err();
     assert!(missing.to_string().contains(&needed[0].0), "{missing}");
     for (blob, _) in &needed {
         copy(blob).await;
     }
-    let image = to.commit(&name, &digest, None).await.unwrap();
+    let image = target.commit(&name, &digest, None).await.unwrap();
     assert!(image.repo_tags.is_empty(), "a reference with a digest creates no tag");
-    assert_eq!(image, to.get(&name).await.unwrap());
-    to.unpacked(&image).await.unwrap();
+    assert_eq!(image, target.get(&name).await.unwrap());
+    target.unpacked(&image).await.unwrap();
 }
 
 #[tokio::test]
-async fn content_that_is_not_what_was_asked_for_is_not_kept() {
+async fn discards_blob_with_digest_mismatch() {
     let (dir, store) = store().await;
-    let wanted = digest::of_bytes(b"wanted");
-    let error = store.put_blob(&wanted, &b"other"[..]).await.unwrap_err();
+    let expected = digest::from_bytes(b"wanted");
+    let error = store.put_blob(&expected, &b"other"[..]).await.unwrap_err();
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
-    assert!(!store.has_blob(&wanted).await && !store.has_blob("sha256:../../x").await);
+    assert!(!store.has_blob(&expected).await && !store.has_blob("sha256:../../x").await);
     assert_eq!(count(&dir.path().join("images/tmp")), 0);
 }
 
 #[tokio::test]
-async fn removing_an_image_spares_what_others_share_and_containers_use() {
+async fn remove_keeps_shared_and_in_use_content() {
     let (dir, store) = store().await;
     let one = load(&store, "one:1", &layer("x")).await;
     store.tag("one:1", "alias:1").await.unwrap();
@@ -252,11 +252,11 @@ async fn removing_an_image_spares_what_others_share_and_containers_use() {
 }
 
 #[tokio::test]
-async fn a_saved_image_loads_elsewhere_under_the_same_digest() {
-    let (_a, from) = store().await;
-    let (_b, to) = store().await;
-    let original = load(&from, "web:1", &layer("x")).await;
-    let archive = from.save(&["web:1".into()], Vec::new()).await.unwrap();
-    assert_eq!(archive, from.save(&["web:1".into()], Vec::new()).await.unwrap());
-    assert_eq!(to.load(Cursor::new(archive)).await.unwrap(), [original]);
+async fn save_and_load_preserve_digest() {
+    let (_a, source) = store().await;
+    let (_b, target) = store().await;
+    let original = load(&source, "web:1", &layer("x")).await;
+    let archive = source.save(&["web:1".into()], Vec::new()).await.unwrap();
+    assert_eq!(archive, source.save(&["web:1".into()], Vec::new()).await.unwrap());
+    assert_eq!(target.load(Cursor::new(archive)).await.unwrap(), [original]);
 }

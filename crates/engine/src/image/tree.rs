@@ -13,7 +13,7 @@ use rustix::fs::lgetxattr;
 /// Most links on the way to a file: the kernel's limit.
 const MAX_LINKS: u32 = 40;
 /// Hides what the layers below have in a folder.
-const OPAQUE: &str = "trusted.overlay.opaque";
+const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 
 /// All files of some layers. Clones are cheap.
 #[derive(Clone, Debug, Default)]
@@ -29,55 +29,55 @@ pub struct Node {
     pub path: PathBuf,
     pub meta: Metadata,
     /// Where it is on the host. A folder may be in several layers.
-    places: Vec<PathBuf>,
+    host_paths: Vec<PathBuf>,
 }
 
 /// How far a path leads.
 #[derive(Clone, Debug)]
 pub struct Walk {
     /// The root and all folders after it that exist, and what is at the path's end.
-    pub found: Vec<Node>,
+    pub resolved: Vec<Node>,
     /// Names that do not exist.
     pub missing: Vec<OsString>,
 }
 
 impl Walk {
     /// What the path leads to.
-    pub fn end(&self) -> Option<&Node> {
-        self.found.last().filter(|_| self.missing.is_empty())
+    pub fn target(&self) -> Option<&Node> {
+        self.resolved.last().filter(|_| self.missing.is_empty())
     }
 
     /// Where that is, or would be, without links.
     pub fn path(&self) -> PathBuf {
-        let found = self.found.last().map_or(PathBuf::from("/"), |node| node.path.clone());
-        self.missing.iter().fold(found, |path, name| path.join(name))
+        let resolved = self.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
+        self.missing.iter().fold(resolved, |path, name| path.join(name))
     }
 }
 
 impl Node {
-    pub fn is_folder(&self) -> bool {
+    pub fn is_dir(&self) -> bool {
         self.meta.is_dir()
     }
 
     /// Where it is on the host. For a folder that several layers have, this is a part of it.
-    pub fn place(&self) -> &Path {
-        self.places.first().map_or(Path::new(""), PathBuf::as_path)
+    pub fn host_path(&self) -> &Path {
+        self.host_paths.first().map_or(Path::new(""), PathBuf::as_path)
     }
 
     /// Whether all of it is at [`Node::place`]. Blocks, and may take a while.
-    pub fn is_whole(&self) -> bool {
-        self.places.len() == 1
+    pub fn is_single_layer(&self) -> bool {
+        self.host_paths.len() == 1
     }
 
     /// Opens a regular file.
     pub fn open(&self) -> io::Result<File> {
-        OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW).open(self.place())
+        OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW).open(self.host_path())
     }
 }
 
 impl Tree {
     /// The files of these folders. The first one is the highest.
-    pub fn of(layers: Vec<PathBuf>) -> Self {
+    pub fn new(layers: Vec<PathBuf>) -> Self {
         Self { layers }
     }
 
@@ -85,55 +85,55 @@ impl Tree {
     pub fn root(&self) -> io::Result<Option<Node>> {
         let Some(top) = self.layers.first() else { return Ok(None) };
         let (path, meta) = (PathBuf::from("/"), fs::symlink_metadata(top)?);
-        Ok(Some(Node { path, meta, places: self.layers.clone() }))
+        Ok(Some(Node { path, meta, host_paths: self.layers.clone() }))
     }
 
     /// Something in a folder.
-    pub fn child(folder: &Node, name: &OsStr) -> io::Result<Option<Node>> {
-        let mut found: Option<Node> = None;
-        for place in &folder.places {
-            let place = place.join(name);
-            let meta = match fs::symlink_metadata(&place) {
+    pub fn child(dir: &Node, name: &OsStr) -> io::Result<Option<Node>> {
+        let mut merged: Option<Node> = None;
+        for host_path in &dir.host_paths {
+            let host_path = host_path.join(name);
+            let meta = match fs::symlink_metadata(&host_path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 meta => meta?,
             };
-            let is_hidden = meta.file_type().is_char_device() && meta.rdev() == 0;
-            match &mut found {
-                None if is_hidden => return Ok(None),
+            let is_whiteout = meta.file_type().is_char_device() && meta.rdev() == 0;
+            match &mut merged {
+                None if is_whiteout => return Ok(None),
                 None => {
-                    let (path, is_folder) = (folder.path.join(name), meta.is_dir());
-                    let is_last = !is_folder || is_opaque(&place);
-                    let node = Node { path, meta, places: vec![place] };
+                    let (path, is_dir) = (dir.path.join(name), meta.is_dir());
+                    let is_last = !is_dir || is_opaque(&host_path);
+                    let node = Node { path, meta, host_paths: vec![host_path] };
                     if is_last {
                         return Ok(Some(node));
                     }
-                    found = Some(node);
+                    merged = Some(node);
                 }
                 // A file below a folder is hidden by it.
-                Some(_) if is_hidden || !meta.is_dir() => break,
+                Some(_) if is_whiteout || !meta.is_dir() => break,
                 Some(node) => {
-                    let is_last = is_opaque(&place);
-                    node.places.push(place);
+                    let is_last = is_opaque(&host_path);
+                    node.host_paths.push(host_path);
                     if is_last {
                         break;
                     }
                 }
             }
         }
-        Ok(found)
+        Ok(merged)
     }
 
     /// All that is in a folder, by name.
-    pub fn children(folder: &Node) -> io::Result<BTreeMap<OsString, Node>> {
+    pub fn children(dir: &Node) -> io::Result<BTreeMap<OsString, Node>> {
         let mut names = BTreeSet::new();
-        for place in &folder.places {
-            for entry in fs::read_dir(place)? {
+        for host_path in &dir.host_paths {
+            for entry in fs::read_dir(host_path)? {
                 names.insert(entry?.file_name());
             }
         }
         let mut children = BTreeMap::new();
         for name in names {
-            if let Some(child) = Self::child(folder, &name)? {
+            if let Some(child) = Self::child(dir, &name)? {
                 children.insert(name, child);
             }
         }
@@ -141,24 +141,24 @@ impl Tree {
     }
 
     /// Follows a path from the root, with all links on the way. A link at its end is followed if `follows_last`.
-    pub fn walk(&self, path: &Path, follows_last: bool) -> io::Result<Walk> {
-        let mut waiting: Vec<OsString> = names(path);
-        let mut walk = Walk { found: self.root()?.into_iter().collect(), missing: Vec::new() };
+    pub fn walk(&self, path: &Path, follow_last: bool) -> io::Result<Walk> {
+        let mut pending: Vec<OsString> = reversed_components(path);
+        let mut walk = Walk { resolved: self.root()?.into_iter().collect(), missing: Vec::new() };
         let mut links = 0;
-        while let Some(name) = waiting.pop() {
+        while let Some(name) = pending.pop() {
             if name == ".." {
-                if walk.missing.pop().is_none() && walk.found.len() > 1 {
-                    walk.found.pop();
+                if walk.missing.pop().is_none() && walk.resolved.len() > 1 {
+                    walk.resolved.pop();
                 }
                 continue;
             }
-            let child = match walk.found.last() {
-                Some(folder) if walk.missing.is_empty() => {
-                    if !folder.is_folder() {
-                        let text = format!("{} is not a directory", folder.path.display());
-                        return Err(io::Error::new(ErrorKind::NotADirectory, text));
+            let child = match walk.resolved.last() {
+                Some(dir) if walk.missing.is_empty() => {
+                    if !dir.is_dir() {
+                        let message = format!("{} is not a directory", dir.path.display());
+                        return Err(io::Error::new(ErrorKind::NotADirectory, message));
                     }
-                    Self::child(folder, &name)?
+                    Self::child(dir, &name)?
                 }
                 _ => None,
             };
@@ -166,27 +166,27 @@ impl Tree {
                 walk.missing.push(name);
                 continue;
             };
-            if !child.meta.is_symlink() || (waiting.is_empty() && !follows_last) {
-                walk.found.push(child);
+            if !child.meta.is_symlink() || (pending.is_empty() && !follow_last) {
+                walk.resolved.push(child);
                 continue;
             }
             links += 1;
             if links > MAX_LINKS {
-                let text = format!("too many links on the way to {}", path.display());
-                return Err(io::Error::other(text));
+                let message = format!("too many links on the way to {}", path.display());
+                return Err(io::Error::other(message));
             }
-            let target = fs::read_link(child.place())?;
+            let target = fs::read_link(child.host_path())?;
             if target.is_absolute() {
-                walk.found.truncate(1);
+                walk.resolved.truncate(1);
             }
-            waiting.extend(names(&target));
+            pending.extend(reversed_components(&target));
         }
         Ok(walk)
     }
 }
 
 /// The names of a path, the last one first.
-fn names(path: &Path) -> Vec<OsString> {
+fn reversed_components(path: &Path) -> Vec<OsString> {
     let name = |part: Component<'_>| match part {
         Component::Normal(name) => Some(name.to_owned()),
         Component::ParentDir => Some("..".into()),
@@ -197,9 +197,10 @@ fn names(path: &Path) -> Vec<OsString> {
     names
 }
 
-fn is_opaque(place: &Path) -> bool {
+fn is_opaque(host_path: &Path) -> bool {
     let mut value = [0; 1];
-    lgetxattr(place, OPAQUE, &mut value[..]).is_ok_and(|length| length == 1 && value == *b"y")
+    lgetxattr(host_path, OPAQUE_XATTR, &mut value[..])
+        .is_ok_and(|length| length == 1 && value == *b"y")
 }
 
 #[cfg(test)]
@@ -211,26 +212,26 @@ mod tests {
     /// Two layers, of which the higher one has `app` and a link.
     fn tree(dir: &Path) -> Tree {
         let (low, high) = (dir.join("low"), dir.join("high"));
-        for folder in [low.join("usr/lib"), low.join("app/old"), high.join("app")] {
-            fs::create_dir_all(folder).unwrap();
+        for dir in [low.join("usr/lib"), low.join("app/old"), high.join("app")] {
+            fs::create_dir_all(dir).unwrap();
         }
         fs::write(low.join("usr/lib/a"), "low").unwrap();
         fs::write(high.join("app/new"), "high").unwrap();
         symlink("usr/lib", low.join("lib")).unwrap();
         symlink("/../../../lib/../lib/a", high.join("link")).unwrap();
         symlink("loop", high.join("loop")).unwrap();
-        Tree::of(vec![high, low])
+        Tree::new(vec![high, low])
     }
 
     #[test]
-    fn links_stay_within_the_image() {
+    fn symlinks_resolve_within_image() {
         let dir = tempfile::tempdir().unwrap();
         let tree = tree(dir.path());
-        let found = tree.walk(Path::new("/link"), true).unwrap();
-        let end = found.end().unwrap();
-        assert_eq!((end.path.as_path(), end.is_folder()), (Path::new("/usr/lib/a"), false));
-        assert_eq!(io::read_to_string(end.open().unwrap()).unwrap(), "low");
-        assert!(tree.walk(Path::new("/link"), false).unwrap().end().unwrap().meta.is_symlink());
+        let walk = tree.walk(Path::new("/link"), true).unwrap();
+        let node = walk.target().unwrap();
+        assert_eq!((node.path.as_path(), node.is_dir()), (Path::new("/usr/lib/a"), false));
+        assert_eq!(io::read_to_string(node.open().unwrap()).unwrap(), "low");
+        assert!(tree.walk(Path::new("/link"), false).unwrap().target().unwrap().meta.is_symlink());
         let new = tree.walk(Path::new("lib/b/../c/d"), true).unwrap();
         assert_eq!((new.path(), new.missing.len()), (PathBuf::from("/usr/lib/c/d"), 2));
         assert!(tree.walk(Path::new("/loop"), true).is_err());
@@ -238,12 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn folders_have_the_files_of_all_layers() {
+    fn directories_merge_all_layers() {
         let dir = tempfile::tempdir().unwrap();
         let tree = tree(dir.path());
-        let app = tree.walk(Path::new("/app"), true).unwrap().end().unwrap().clone();
+        let app = tree.walk(Path::new("/app"), true).unwrap().target().unwrap().clone();
         let names: Vec<_> = Tree::children(&app).unwrap().into_keys().collect();
-        assert_eq!((names, app.is_whole()), (vec!["new".into(), "old".into()], false));
-        assert!(Tree::default().walk(Path::new("/a"), true).unwrap().found.is_empty());
+        assert_eq!((names, app.is_single_layer()), (vec!["new".into(), "old".into()], false));
+        assert!(Tree::default().walk(Path::new("/a"), true).unwrap().resolved.is_empty());
     }
 }

@@ -19,14 +19,14 @@ use tar::{Entry, EntryType};
 
 use self::path::EntryPath;
 use self::root::{LayerRoot, Meta, Node};
+use super::disk_pressure::SpaceCheck;
 use super::entries;
-use super::error::{Doing, ImageError, Result};
-use super::room::RoomCheck;
+use super::error::{ImageError, IoContext, Result};
 
 /// Most entries of one layer. The largest real layers have a few hundred thousand.
 pub(super) const MAX_ENTRIES: u64 = 2_000_000;
 /// Most bytes of all folder names of a layer, which stay in memory until it is unpacked. Real layers have a few million.
-const MAX_FOLDER_NAMES: usize = 64 << 20;
+const MAX_DIR_PATH_BYTES: usize = 64 << 20;
 /// The largest size that a ustar header can hold. Larger sizes are in the PAX header only.
 const USTAR_MAX_SIZE: u64 = 0o77_777_777_777;
 
@@ -39,7 +39,7 @@ const SPARSE_KEY: &[u8] = b"GNU.sparse.";
 /// Unpacks an uncompressed tar stream into the empty folder `dest`. Returns the number of bytes of its files, which must not be
 /// more than `quota`. Reads up to the end-of-archive mark.
 pub(super) fn unpack(reader: impl Read, dest: &Path, quota: u64) -> Result<u64> {
-    let size = unpack_as(reader, dest, quota, Form::Layer)?;
+    let size = unpack_as(reader, dest, quota, ArchiveKind::Layer)?;
     LayerRoot::open(dest)?.sync()?;
     Ok(size)
 }
@@ -50,32 +50,32 @@ pub(super) fn unpack_plain(
     reader: impl Read,
     dest: &Path,
     quota: u64,
-    keeps_owners: bool,
+    preserve_owners: bool,
 ) -> Result<u64> {
-    unpack_as(reader, dest, quota, Form::Files { keeps_owners })
+    unpack_as(reader, dest, quota, ArchiveKind::Files { preserve_owners })
 }
 
 /// What an archive is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum ArchiveKind {
     /// In which some names mean that something is hidden.
     Layer,
     Files {
-        keeps_owners: bool,
+        preserve_owners: bool,
     },
 }
 
-fn unpack_as(reader: impl Read, dest: &Path, quota: u64, form: Form) -> Result<u64> {
+fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> Result<u64> {
     let mut root = LayerRoot::open(dest)?;
-    let mut room = RoomCheck::new(dest);
-    let mut folders = Folders::default();
+    let mut space_check = SpaceCheck::new(dest);
+    let mut dirs = DirTimes::default();
     let (mut count, mut size) = (0, 0_u64);
-    entries::each(reader, "layer archive", |entry| {
+    entries::for_each(reader, "layer archive", |entry| {
         count += 1;
         // An entry may also make the folders above it.
-        if count + root.made() > MAX_ENTRIES {
-            let what = "the number of entries of a layer".to_owned();
-            return Err(ImageError::OverLimit { what, limit: MAX_ENTRIES });
+        if count + root.implicit_dirs() > MAX_ENTRIES {
+            let subject = "the number of entries of a layer".to_owned();
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_ENTRIES });
         }
         if entry.header().entry_type() == EntryType::XGlobalHeader {
             return Ok(());
@@ -84,40 +84,40 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, form: Form) -> Result<u
         // The holes of sparse files count too, because they are written as zeros.
         size = size.saturating_add(entry.size());
         if size > quota {
-            let what = "the length of the unpacked image".to_owned();
-            return Err(ImageError::OverLimit { what, limit: entries::MAX_UNPACKED });
+            let subject = "the length of the unpacked image".to_owned();
+            return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED });
         }
-        room.before_write(entry.size())?;
+        space_check.before_write(entry.size())?;
         let mut meta = metadata(entry, &path)?;
-        if form == (Form::Files { keeps_owners: false }) {
+        if kind == (ArchiveKind::Files { preserve_owners: false }) {
             (meta.uid, meta.gid) = (0, 0);
         }
-        let is_marked = form == Form::Layer && mark(&mut root, &path)?;
-        if !is_marked && place(&mut root, entry, &path, &meta)? {
-            folders.note(path, meta.mtime)?;
+        let is_whiteout = kind == ArchiveKind::Layer && apply_whiteout(&mut root, &path)?;
+        if !is_whiteout && create_entry(&mut root, entry, &path, &meta)? {
+            dirs.record(path, meta.mtime)?;
         }
         Ok(())
     })?;
     // Each new file changes its folder's time, so the times of folders are set last.
-    for (path, mtime) in folders.times.iter().rev() {
-        root.set_folder_time(path, *mtime)?;
+    for (path, mtime) in dirs.times.iter().rev() {
+        root.set_dir_time(path, *mtime)?;
     }
     Ok(size)
 }
 
 /// The modification times of a layer's folders, which are set after all files are written.
 #[derive(Default)]
-struct Folders {
+struct DirTimes {
     times: Vec<(EntryPath, TimeSpec)>,
     bytes: usize,
 }
 
-impl Folders {
-    fn note(&mut self, path: EntryPath, mtime: TimeSpec) -> Result<()> {
-        self.bytes += path.whole().as_os_str().len();
-        if self.bytes > MAX_FOLDER_NAMES {
-            let what = "the length of all names of a layer's folders".to_owned();
-            return Err(ImageError::OverLimit { what, limit: MAX_FOLDER_NAMES as u64 });
+impl DirTimes {
+    fn record(&mut self, path: EntryPath, mtime: TimeSpec) -> Result<()> {
+        self.bytes += path.full_path().as_os_str().len();
+        if self.bytes > MAX_DIR_PATH_BYTES {
+            let subject = "the length of all names of a layer's folders".to_owned();
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_DIR_PATH_BYTES as u64 });
         }
         self.times.push((path, mtime));
         Ok(())
@@ -125,7 +125,7 @@ impl Folders {
 }
 
 /// Does what the name of an entry means: something below is hidden. False if the name is an ordinary one.
-fn mark(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
+fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
     let name = path.name().map(OsStr::as_bytes).unwrap_or_default();
     if name == OPAQUE {
         root.mark_opaque(&path.parent_path()?)?;
@@ -138,7 +138,7 @@ fn mark(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
 }
 
 /// Creates one entry. Returns whether it is a folder, whose time must be set later.
-fn place<R: Read>(
+fn create_entry<R: Read>(
     root: &mut LayerRoot,
     entry: &mut Entry<'_, R>,
     path: &EntryPath,
@@ -146,11 +146,11 @@ fn place<R: Read>(
 ) -> Result<bool> {
     let node = match entry.header().entry_type() {
         EntryType::Directory => {
-            root.folder(path, meta)?;
+            root.create_dir(path, meta)?;
             return Ok(true);
         }
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-            root.file(path, meta, entry)?;
+            root.create_file(path, meta, entry)?;
             return Ok(false);
         }
         EntryType::Link => {
@@ -175,7 +175,7 @@ fn place<R: Read>(
 fn link_target<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<Vec<u8>> {
     match entry.link_name_bytes() {
         Some(target) if !target.is_empty() && !target.contains(&0) => Ok(target.into_owned()),
-        _ => Err(path.refuse("it is a link without a target")),
+        _ => Err(path.reject("it is a link without a target")),
     }
 }
 
@@ -185,9 +185,9 @@ fn device<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<(u32, u32)>
     let numbers = number(header.device_major()).zip(number(header.device_minor()));
     match numbers {
         // Overlayfs uses this device number for whiteouts.
-        Some((0, 0)) => Err(path.refuse("the device 0:0 is reserved for whiteouts")),
+        Some((0, 0)) => Err(path.reject("the device 0:0 is reserved for whiteouts")),
         Some(numbers) => Ok(numbers),
-        None => Err(path.refuse("its device number is malformed")),
+        None => Err(path.reject("its device number is malformed")),
     }
 }
 
@@ -196,7 +196,7 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
     let malformed = |e: std::io::Error| ImageError::Invalid(format!("layer entry \"{path}\": {e}"));
     let header = entry.header();
     let id =
-        |id: u64| u32::try_from(id).map_err(|_| path.refuse("its owner is not a 32-bit number"));
+        |id: u64| u32::try_from(id).map_err(|_| path.reject("its owner is not a 32-bit number"));
     let mut meta = Meta {
         mode: header.mode().map_err(malformed)? & 0o7777,
         uid: id(header.uid().map_err(malformed)?)?,
@@ -212,7 +212,7 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
         let extension = extension.map_err(malformed)?;
         let (key, value) = (extension.key_bytes(), extension.value_bytes());
         if let Some(name) = key.strip_prefix(XATTR_KEY) {
-            if is_kept_xattr(name) {
+            if is_allowed_xattr(name) {
                 meta.xattrs.push((name.to_vec(), value.to_vec()));
             }
         } else if key.starts_with(SPARSE_KEY) {
@@ -220,7 +220,7 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
                 "layer entry \"{path}\" is a sparse file in PAX format"
             )));
         } else if key == b"mtime" {
-            meta.mtime = pax_time(value).ok_or_else(|| path.refuse("its time is malformed"))?;
+            meta.mtime = pax_time(value).ok_or_else(|| path.reject("its time is malformed"))?;
         } else if key == b"size" {
             check_size(value, header_size, path)?;
         }
@@ -234,15 +234,15 @@ fn check_size(pax: &[u8], header: u64, path: &EntryPath) -> Result<()> {
     match size {
         Some(size) if size == header || size > USTAR_MAX_SIZE => Ok(()),
         Some(size) => {
-            Err(path.refuse(&format!("its headers disagree about its size: {size} and {header}")))
+            Err(path.reject(&format!("its headers disagree about its size: {size} and {header}")))
         }
-        None => Err(path.refuse("its size is malformed")),
+        None => Err(path.reject("its size is malformed")),
     }
 }
 
 /// Whether a layer may set this extended attribute. Others of `trusted.*` and `security.*` control overlayfs and security
 /// labels of the host.
-fn is_kept_xattr(name: &[u8]) -> bool {
+fn is_allowed_xattr(name: &[u8]) -> bool {
     let user = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
     (user || name == b"security.capability") && !name.contains(&0)
 }
@@ -250,8 +250,8 @@ fn is_kept_xattr(name: &[u8]) -> bool {
 /// Parses `seconds[.fraction]`, which may be negative.
 fn pax_time(value: &[u8]) -> Option<TimeSpec> {
     let text = std::str::from_utf8(value).ok()?;
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let seconds: i64 = whole.parse().ok()?;
+    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let seconds: i64 = integer.parse().ok()?;
     let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
     let nanos: i64 = digits.parse().ok().filter(|_| !digits.starts_with(['-', '+']))?;
     match (text.starts_with('-'), nanos) {
@@ -261,6 +261,6 @@ fn pax_time(value: &[u8]) -> Option<TimeSpec> {
 }
 
 /// Adds the entry to a system call's error.
-fn at<T>(path: &EntryPath, doing: &str, result: nix::Result<T>) -> Result<T> {
-    result.doing(|| format!("{doing} layer entry \"{path}\""))
+fn with_entry<T>(path: &EntryPath, action: &str, result: nix::Result<T>) -> Result<T> {
+    result.context(|| format!("{action} layer entry \"{path}\""))
 }

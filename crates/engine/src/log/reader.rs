@@ -13,26 +13,28 @@ use bytes::Bytes;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 
-use super::{HEADER, LogLine, LogOptions, MAX_DATA, TRAILER, decode_header, segment, segments};
+use super::{
+    HEADER_SIZE, LogLine, LogOptions, MAX_DATA, TRAILER_SIZE, decode_header, segment_path, segments,
+};
 
 /// Lines that are read ahead of a slow reader. A line has at most 16 KiB, so these are at most 4 MiB.
-const AHEAD: usize = 256;
+const READ_AHEAD_LINES: usize = 256;
 /// A follower checks for new lines after this time, even if the kernel has reported no change.
-const RECHECK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of streams in a log, including the engine's own.
-const STREAMS: usize = 3;
+const STREAM_COUNT: usize = 3;
 /// After this number of records of other lines, the search for earlier parts of a long line ends. Parts of a line are close
 /// together.
-const STRAYS: u32 = 64;
+const MAX_SKIPPED_RECORDS: u32 = 64;
 
 type Line = io::Result<LogLine>;
 
 /// Starts to read on the current tokio runtime. `ended` becomes true once the container has ended and its log is complete.
 /// Dropping the result ends the reading.
-pub fn read(dir: PathBuf, options: LogOptions, ended: watch::Receiver<bool>) -> Lines {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) -> Lines {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     tokio::spawn(async move {
-        if let Err(error) = pump(dir, options, ended, &sender).await {
+        if let Err(error) = pump(dir, options, exited, &sender).await {
             // Without a receiver, the error matters to nobody.
             let _ = sender.send(Err(error)).await;
         }
@@ -46,13 +48,13 @@ pub type Lines = tokio_stream::wrappers::ReceiverStream<Line>;
 async fn pump(
     dir: PathBuf,
     options: LogOptions,
-    mut ended: watch::Receiver<bool>,
+    mut exited: watch::Receiver<bool>,
     sender: &mpsc::Sender<Line>,
 ) -> io::Result<()> {
     let watcher = options.follow.then(|| Watcher::new(&dir)).transpose().unwrap_or_else(|error| {
         // The node may have no inotify watches left. New lines are then found at the next check.
         tracing::debug!(
-            error = %swarm_room::Said(&error),
+            error = %swarm_disk::ErrorDisplay(&error),
             "could not watch a log, checking it at intervals"
         );
         None
@@ -60,11 +62,11 @@ async fn pump(
     let mut cursor = start(&dir, &options).await?;
     loop {
         // This must be read before the log, so that the last lines are not missed.
-        let done = *ended.borrow() || !options.follow;
+        let done = *exited.borrow() || !options.follow;
         loop {
             let (next, lines, more) = tokio::task::spawn_blocking(move || {
                 let mut cursor = cursor;
-                let (lines, more) = cursor.batch(&options)?;
+                let (lines, more) = cursor.read_batch(&options)?;
                 Ok::<_, io::Error>((cursor, lines, more))
             })
             .await
@@ -82,18 +84,18 @@ async fn pump(
         if done {
             return Ok(());
         }
-        let told = async {
+        let notified = async {
             match &watcher {
                 Some(watcher) => watcher.changed().await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            changed = told => changed?,
+            changed = notified => changed?,
             // An error means that the container was removed.
-            result = ended.wait_for(|ended| *ended) => if result.is_err() { return Ok(()) },
+            result = exited.wait_for(|exited| *exited) => if result.is_err() { return Ok(()) },
             () = sender.closed() => return Ok(()),
-            () = tokio::time::sleep(RECHECK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -125,38 +127,38 @@ impl Cursor {
     /// The position of the last `lines` lines that match the options.
     pub(super) fn before_end(dir: PathBuf, lines: u64, options: &LogOptions) -> io::Result<Self> {
         let numbers = segments(&dir);
-        let mut place = (numbers.last().copied().unwrap_or(1), 0);
-        let mut tail = Tail { left: lines, ..Tail::default() };
+        let mut position = (numbers.last().copied().unwrap_or(1), 0);
+        let mut tail = Tail { remaining: lines, ..Tail::default() };
         for (index, number) in numbers.iter().rev().enumerate() {
-            let mut file = match File::open(segment(&dir, *number)) {
+            let mut file = match File::open(segment_path(&dir, *number)) {
                 Ok(file) => file,
                 Err(_) => break,
             };
             let mut end = file.metadata()?.len();
             if index == 0 {
-                place = (*number, end);
+                position = (*number, end);
             }
-            while end > 0 && !tail.is_whole() {
-                let Some((begin, record)) = record_before(&mut file, end)? else {
+            while end > 0 && !tail.is_complete() {
+                let Some((start, record)) = record_before(&mut file, end)? else {
                     end = 0;
                     continue;
                 };
-                end = begin;
-                if tail.takes(&record, options.wants(&record)) {
-                    place = (*number, begin);
+                end = start;
+                if tail.include(&record, options.matches(&record)) {
+                    position = (*number, start);
                 }
             }
-            if tail.is_whole() {
+            if tail.is_complete() {
                 break;
             }
         }
-        Ok(Self { dir, number: place.0, offset: place.1 })
+        Ok(Self { dir, number: position.0, offset: position.1 })
     }
 
     /// Reads the next lines, at most as many as the channel holds. The flag tells whether more may be available now.
-    pub(super) fn batch(&mut self, options: &LogOptions) -> io::Result<(Vec<LogLine>, bool)> {
+    pub(super) fn read_batch(&mut self, options: &LogOptions) -> io::Result<(Vec<LogLine>, bool)> {
         let mut lines = Vec::new();
-        let mut file = match File::open(segment(&self.dir, self.number)) {
+        let mut file = match File::open(segment_path(&self.dir, self.number)) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok((lines, self.next_segment()));
@@ -167,12 +169,12 @@ impl Cursor {
         let finished = segments(&self.dir).last().is_some_and(|last| *last > self.number);
         file.seek(SeekFrom::Start(self.offset))?;
         let mut reader = BufReader::with_capacity(64 << 10, file);
-        while lines.len() < AHEAD {
+        while lines.len() < READ_AHEAD_LINES {
             let Some((line, length)) = next_record(&mut reader)? else {
                 return Ok((lines, finished && self.next_segment()));
             };
             self.offset += length;
-            if options.wants(&line) {
+            if options.matches(&line) {
                 lines.push(line);
             }
         }
@@ -193,20 +195,20 @@ impl Cursor {
 
 /// The next whole record and its length in the file; None at the end or at an unfinished one.
 fn next_record(reader: &mut impl Read) -> io::Result<Option<(LogLine, u64)>> {
-    let mut header = [0; HEADER];
+    let mut header = [0; HEADER_SIZE];
     if !fill(reader, &mut header)? {
         return Ok(None);
     }
     let Some((time, stream, partial, length)) = decode_header(&header) else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "log record is damaged"));
     };
-    let mut data = vec![0; length + TRAILER];
+    let mut data = vec![0; length + TRAILER_SIZE];
     if !fill(reader, &mut data)? {
         return Ok(None);
     }
     data.truncate(length);
     let line = LogLine { time, stream, data: Bytes::from(data), partial };
-    Ok(Some((line, (HEADER + length + TRAILER) as u64)))
+    Ok(Some((line, (HEADER_SIZE + length + TRAILER_SIZE) as u64)))
 }
 
 fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
@@ -221,54 +223,54 @@ fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
 #[derive(Default)]
 struct Tail {
     /// The number of lines that are still to be found.
-    left: u64,
+    remaining: u64,
     /// For each stream, whether its earliest line so far may have begun in an earlier record.
-    is_open: [bool; STREAMS],
+    is_open: [bool; STREAM_COUNT],
     /// The number of records in a row that belong to none of the lines.
-    strays: u32,
+    skipped: u32,
 }
 
 impl Tail {
-    fn is_whole(&self) -> bool {
-        self.left == 0 && (self.strays > STRAYS || !self.is_open.contains(&true))
+    fn is_complete(&self) -> bool {
+        self.remaining == 0 && (self.skipped > MAX_SKIPPED_RECORDS || !self.is_open.contains(&true))
     }
 
     /// Takes the next earlier record, and returns whether it belongs to one of the lines.
-    fn takes(&mut self, record: &LogLine, is_wanted: bool) -> bool {
+    fn include(&mut self, record: &LogLine, is_match: bool) -> bool {
         let is_open = &mut self.is_open[record.stream as usize];
-        let takes = match (is_wanted, record.partial) {
-            (true, true) => self.left > 0 || *is_open,
-            (true, false) => self.left > 0,
+        let included = match (is_match, record.partial) {
+            (true, true) => self.remaining > 0 || *is_open,
+            (true, false) => self.remaining > 0,
             (false, _) => false,
         };
-        if is_wanted {
-            *is_open = takes;
-            self.left -= u64::from(takes && !record.partial);
+        if is_match {
+            *is_open = included;
+            self.remaining -= u64::from(included && !record.partial);
         }
-        self.strays = if takes { 0 } else { self.strays + 1 };
-        takes
+        self.skipped = if included { 0 } else { self.skipped + 1 };
+        included
     }
 }
 
 /// Reads the record that ends at `end` without its data. Returns it with its position.
 fn record_before(file: &mut File, end: u64) -> io::Result<Option<(u64, LogLine)>> {
-    let smallest = (HEADER + TRAILER) as u64;
-    if end < smallest {
+    let min_size = (HEADER_SIZE + TRAILER_SIZE) as u64;
+    if end < min_size {
         return Ok(None);
     }
-    let mut length = [0; TRAILER];
-    file.seek(SeekFrom::Start(end - TRAILER as u64))?;
+    let mut length = [0; TRAILER_SIZE];
+    file.seek(SeekFrom::Start(end - TRAILER_SIZE as u64))?;
     file.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length) as usize;
-    let Some(begin) = end.checked_sub(smallest + length as u64).filter(|_| length <= MAX_DATA)
+    let Some(start) = end.checked_sub(min_size + length as u64).filter(|_| length <= MAX_DATA)
     else {
         return Ok(None);
     };
-    let mut header = [0; HEADER];
-    file.seek(SeekFrom::Start(begin))?;
+    let mut header = [0; HEADER_SIZE];
+    file.seek(SeekFrom::Start(start))?;
     file.read_exact(&mut header)?;
     let Some((time, stream, partial, _)) = decode_header(&header) else { return Ok(None) };
-    Ok(Some((begin, LogLine { time, stream, data: Bytes::new(), partial })))
+    Ok(Some((start, LogLine { time, stream, data: Bytes::new(), partial })))
 }
 
 /// Reports changes of a folder's files with inotify.

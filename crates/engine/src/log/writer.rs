@@ -6,9 +6,9 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use memchr::memchr;
-use swarm_room::Level;
+use swarm_disk::Level;
 
-use super::{LogStream, MAX_DATA, encode, segment, segments};
+use super::{LogStream, MAX_DATA, encode, segment_path, segments};
 
 /// Appends records and keeps the segments within their limits.
 pub struct Writer {
@@ -21,13 +21,13 @@ pub struct Writer {
     dropped: u64,
     reported: u64,
     /// Whether the disk was short of room at the last check.
-    short: bool,
+    disk_pressure: bool,
     /// The time of the last check in nanoseconds since 1970.
-    checked: u64,
+    last_check: u64,
 }
 
 /// Nanoseconds between two checks of the room on the disk.
-const CHECK_EVERY: u64 = 1_000_000_000;
+const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
 
 impl Writer {
     /// Continues after the newest segment of `dir`. At least one segment is kept.
@@ -43,8 +43,8 @@ impl Writer {
             file: None,
             dropped: 0,
             reported: 0,
-            short: false,
-            checked: 0,
+            disk_pressure: false,
+            last_check: 0,
         }
     }
 
@@ -58,7 +58,7 @@ impl Writer {
         if records.is_empty() || self.max_size == 0 {
             return;
         }
-        if self.is_short(now) {
+        if self.is_under_disk_pressure(now) {
             self.dropped += records.len() as u64;
             return;
         }
@@ -71,19 +71,20 @@ impl Writer {
     }
 
     /// Whether the disk is short of room. Output is then dropped, so that important writes still succeed.
-    fn is_short(&mut self, now: u64) -> bool {
-        if now.abs_diff(self.checked) >= CHECK_EVERY {
-            self.checked = now;
-            self.short = swarm_room::check(&self.dir, Level::Short).is_err();
+    fn is_under_disk_pressure(&mut self, now: u64) -> bool {
+        if now.abs_diff(self.last_check) >= CHECK_INTERVAL_NANOS {
+            self.last_check = now;
+            self.disk_pressure = swarm_disk::check(&self.dir, Level::Critical).is_err();
         }
-        self.short
+        self.disk_pressure
     }
 
     fn report_dropped(&mut self, now: u64) {
         let missing = self.dropped - self.reported;
-        let text = format!("{missing} bytes of output were dropped: the log could not be written");
+        let message =
+            format!("{missing} bytes of output were dropped: the log could not be written");
         let mut record = Vec::new();
-        encode(&mut record, now, LogStream::Engine, false, text.as_bytes());
+        encode(&mut record, now, LogStream::Engine, false, message.as_bytes());
         if self.write(&record) {
             self.reported = self.dropped;
         }
@@ -113,7 +114,7 @@ impl Writer {
     }
 
     fn open(&mut self) -> bool {
-        let path = segment(&self.dir, self.number);
+        let path = segment_path(&self.dir, self.number);
         self.file = OpenOptions::new().create(true).append(true).open(path).ok();
         self.size = 0;
         self.file.is_some()
@@ -123,11 +124,11 @@ impl Writer {
         self.file = None;
         self.size = 0;
         self.number += 1;
-        let kept = u64::from(self.max_files);
+        let max_files = u64::from(self.max_files);
         for old in segments(&self.dir) {
-            if old + kept <= self.number {
+            if old + max_files <= self.number {
                 // The next rotation tries again to remove a remaining segment.
-                let _ = fs::remove_file(segment(&self.dir, old));
+                let _ = fs::remove_file(segment_path(&self.dir, old));
             }
         }
     }
@@ -136,51 +137,56 @@ impl Writer {
 /// Splits the bytes of one stream into lines and records.
 pub struct Splitter {
     stream: LogStream,
-    rest: Vec<u8>,
+    pending: Vec<u8>,
 }
 
 impl Splitter {
     /// A splitter for this stream.
     pub fn new(stream: LogStream) -> Self {
-        Self { stream, rest: Vec::new() }
+        Self { stream, pending: Vec::new() }
     }
 
     /// Takes the next bytes, and appends the records of completed lines to `out`.
     pub fn feed(&mut self, mut bytes: &[u8], now: u64, out: &mut Vec<u8>) {
         while let Some(end) = memchr(b'\n', bytes) {
-            let last = self.take(&bytes[..end], now, out);
-            self.end_record(last, false, now, out);
+            let last = self.emit_full_records(&bytes[..end], now, out);
+            self.emit_record(last, false, now, out);
             bytes = &bytes[end + 1..];
         }
-        let begun = self.take(bytes, now, out);
-        self.rest.extend_from_slice(begun);
+        let remainder = self.emit_full_records(bytes, now, out);
+        self.pending.extend_from_slice(remainder);
     }
 
     /// Appends the record of an unfinished last line.
     pub fn finish(&mut self, now: u64, out: &mut Vec<u8>) {
-        if !self.rest.is_empty() {
-            encode(out, now, self.stream, false, &self.rest);
-            self.rest = Vec::new();
+        if !self.pending.is_empty() {
+            encode(out, now, self.stream, false, &self.pending);
+            self.pending = Vec::new();
         }
     }
 
     /// Appends the records that a line has filled so far. Returns what is left of its bytes.
-    fn take<'a>(&mut self, mut bytes: &'a [u8], now: u64, out: &mut Vec<u8>) -> &'a [u8] {
-        while self.rest.len() + bytes.len() > MAX_DATA {
-            let (head, tail) = bytes.split_at(MAX_DATA - self.rest.len());
-            self.end_record(head, true, now, out);
+    fn emit_full_records<'a>(
+        &mut self,
+        mut bytes: &'a [u8],
+        now: u64,
+        out: &mut Vec<u8>,
+    ) -> &'a [u8] {
+        while self.pending.len() + bytes.len() > MAX_DATA {
+            let (head, tail) = bytes.split_at(MAX_DATA - self.pending.len());
+            self.emit_record(head, true, now, out);
             bytes = tail;
         }
         bytes
     }
 
     /// Appends a record that ends with these bytes. Most lines come as a whole, and are copied once.
-    fn end_record(&mut self, last: &[u8], partial: bool, now: u64, out: &mut Vec<u8>) {
-        if self.rest.is_empty() {
+    fn emit_record(&mut self, last: &[u8], partial: bool, now: u64, out: &mut Vec<u8>) {
+        if self.pending.is_empty() {
             return encode(out, now, self.stream, partial, last);
         }
-        self.rest.extend_from_slice(last);
-        encode(out, now, self.stream, partial, &self.rest);
-        self.rest.clear();
+        self.pending.extend_from_slice(last);
+        encode(out, now, self.stream, partial, &self.pending);
+        self.pending.clear();
     }
 }

@@ -41,10 +41,10 @@ const fn character(major: u32, minor: Option<u32>) -> Rule {
 }
 
 /// Names of the files that each container has.
-const COMMON: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+const DEFAULT_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
 
 /// What the kernel can be told of access, by the letters.
-const ACCESS: [&str; 7] = ["r", "w", "m", "rw", "rm", "wm", "rwm"];
+const ACCESS_MODES: [&str; 7] = ["r", "w", "m", "rw", "rm", "wm", "rwm"];
 
 /// The rules for a container: those for all, and those for its own devices.
 pub fn rules(devices: &Devices) -> Vec<Rule> {
@@ -52,26 +52,32 @@ pub fn rules(devices: &Devices) -> Vec<Rule> {
     match devices {
         Devices::All(_) => vec![all('c'), all('b')],
         Devices::Some(files, rules) => {
-            let own = files.iter().filter_map(rule_of).chain(rules.iter().flat_map(from_asked));
-            ALLOWED.iter().copied().chain(own).collect()
+            let extra =
+                files.iter().filter_map(device_rule).chain(rules.iter().flat_map(expand_rule));
+            ALLOWED.iter().copied().chain(extra).collect()
         }
     }
 }
 
 /// The same letters in the kernel's order. `None` if there is another one, or none.
-pub fn access(letters: &str) -> Option<&'static str> {
-    let is_known = !letters.is_empty() && letters.chars().all(|letter| "rwm".contains(letter));
-    let is_same = |known: &&str| "rwm".chars().all(|l| known.contains(l) == letters.contains(l));
-    ACCESS.into_iter().find(is_same).filter(|_| is_known)
+pub fn normalize_access(flags: &str) -> Option<&'static str> {
+    let is_valid = !flags.is_empty() && flags.chars().all(|flag| "rwm".contains(flag));
+    let is_same = |mode: &&str| "rwm".chars().all(|l| mode.contains(l) == flags.contains(l));
+    ACCESS_MODES.into_iter().find(is_same).filter(|_| is_valid)
 }
 
-fn rule_of(device: &Device) -> Option<Rule> {
-    let Facts { kind, major, minor, .. } = facts(device)?;
-    Some(Rule { kind, major: Some(major), minor: Some(minor), access: access(&device.access)? })
+fn device_rule(device: &Device) -> Option<Rule> {
+    let DeviceNode { kind, major, minor, .. } = resolve_node(device)?;
+    Some(Rule {
+        kind,
+        major: Some(major),
+        minor: Some(minor),
+        access: normalize_access(&device.access)?,
+    })
 }
 
 /// A device's file as a container has it.
-pub struct Facts {
+pub struct DeviceNode {
     pub kind: char,
     pub major: u32,
     pub minor: u32,
@@ -81,22 +87,24 @@ pub struct Facts {
 }
 
 /// What is asked of the file, and for the rest what the host's file has. `None` if that is needed and is no device.
-pub fn facts(device: &Device) -> Option<Facts> {
-    let asked = &device.file;
-    let found = fs::metadata(&device.source).ok();
-    let found = found
-        .filter(|found| found.file_type().is_block_device() || found.file_type().is_char_device());
-    let of_host = found.as_ref().map(|found| {
-        let kind = if found.file_type().is_block_device() { 'b' } else { 'c' };
-        (kind, numbers(found.rdev()))
+pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
+    let requested = &device.file;
+    let metadata = fs::metadata(&device.source).ok();
+    let metadata = metadata.filter(|metadata| {
+        metadata.file_type().is_block_device() || metadata.file_type().is_char_device()
     });
-    Some(Facts {
-        kind: asked.kind.or(of_host.map(|(kind, _)| kind))?,
-        major: asked.major.or(of_host.map(|(_, (major, _))| major))?,
-        minor: asked.minor.or(of_host.map(|(_, (_, minor))| minor))?,
-        mode: asked.mode.or(found.as_ref().map(|found| found.mode())).unwrap_or(0o666) & 0o7777,
-        uid: asked.uid.or(found.as_ref().map(|found| found.uid())).unwrap_or(0),
-        gid: asked.gid.or(found.as_ref().map(|found| found.gid())).unwrap_or(0),
+    let host_device = metadata.as_ref().map(|metadata| {
+        let kind = if metadata.file_type().is_block_device() { 'b' } else { 'c' };
+        (kind, numbers(metadata.rdev()))
+    });
+    Some(DeviceNode {
+        kind: requested.kind.or(host_device.map(|(kind, _)| kind))?,
+        major: requested.major.or(host_device.map(|(_, (major, _))| major))?,
+        minor: requested.minor.or(host_device.map(|(_, (_, minor))| minor))?,
+        mode: requested.mode.or(metadata.as_ref().map(|metadata| metadata.mode())).unwrap_or(0o666)
+            & 0o7777,
+        uid: requested.uid.or(metadata.as_ref().map(|metadata| metadata.uid())).unwrap_or(0),
+        gid: requested.gid.or(metadata.as_ref().map(|metadata| metadata.gid())).unwrap_or(0),
     })
 }
 
@@ -106,37 +114,39 @@ pub fn numbers(device: u64) -> (u32, u32) {
 }
 
 /// Folders of `/dev` with files of single processes or containers.
-const OWN: [&str; 6] = ["pts", "shm", "mqueue", "fd", "console", "ptmx"];
+const EXCLUDED_ENTRIES: [&str; 6] = ["pts", "shm", "mqueue", "fd", "console", "ptmx"];
 
 /// All of the host's devices whose files a container does not have anyhow.
-pub fn of_host() -> Vec<Device> {
-    let (mut found, mut folders) = (Vec::new(), vec![PathBuf::from("/dev")]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+pub fn host_devices() -> Vec<Device> {
+    let (mut devices, mut dirs) = (Vec::new(), vec![PathBuf::from("/dev")]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let (path, kind) = (entry.path(), entry.file_type());
             let name = entry.file_name();
-            if OWN.iter().any(|own| name == *own) || COMMON.iter().any(|common| name == *common) {
+            if EXCLUDED_ENTRIES.iter().any(|excluded| name == *excluded)
+                || DEFAULT_DEVICES.iter().any(|common| name == *common)
+            {
                 continue;
             }
             match kind {
-                Ok(kind) if kind.is_dir() => folders.push(path),
+                Ok(kind) if kind.is_dir() => dirs.push(path),
                 Ok(kind) if kind.is_char_device() || kind.is_block_device() => {
                     let (target, access) = (path.clone(), "rwm".to_owned());
                     let file = DeviceFile::default();
-                    found.push(Device { source: path, target, access, file });
+                    devices.push(Device { source: path, target, access, file });
                 }
                 _ => {}
             }
         }
     }
-    found
+    devices
 }
 
-fn from_asked(rule: &DeviceRule) -> Vec<Rule> {
+fn expand_rule(rule: &DeviceRule) -> Vec<Rule> {
     let kinds: &[char] = if rule.kind == 'a' { &['c', 'b'] } else { &[rule.kind] };
-    let Some(access) = access(&rule.access) else { return Vec::new() };
-    let with = |kind: &char| Rule { kind: *kind, major: rule.major, minor: rule.minor, access };
-    kinds.iter().map(with).collect()
+    let Some(access) = normalize_access(&rule.access) else { return Vec::new() };
+    let for_kind = |kind: &char| Rule { kind: *kind, major: rule.major, minor: rule.minor, access };
+    kinds.iter().map(for_kind).collect()
 }
 
 #[cfg(test)]
@@ -144,19 +154,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn access_is_told_to_the_kernel_in_its_own_order() {
+    fn normalizes_access_flag_order() {
         assert_eq!(
-            (access("mwr"), access("r"), access("wr")),
+            (normalize_access("mwr"), normalize_access("r"), normalize_access("wr")),
             (Some("rwm"), Some("r"), Some("rw"))
         );
-        assert_eq!((access(""), access("rx")), (None, None));
+        assert_eq!((normalize_access(""), normalize_access("rx")), (None, None));
     }
 
     #[test]
-    fn a_container_has_what_all_have_and_its_own() {
+    fn rules_include_defaults_and_extra_devices() {
         let rule = |kind| DeviceRule { kind, major: Some(10), minor: None, access: "r".into() };
-        let own = rules(&Devices::Some(Vec::new(), vec![rule('c'), rule('a')]));
-        assert_eq!(own.len(), ALLOWED.len() + 3);
+        let actual = rules(&Devices::Some(Vec::new(), vec![rule('c'), rule('a')]));
+        assert_eq!(actual.len(), ALLOWED.len() + 3);
         assert_eq!(rules(&Devices::All(Vec::new())).len(), 2);
     }
 }

@@ -11,7 +11,7 @@ pub enum Condition {
 }
 
 /// Calls that are always allowed.
-pub const ALWAYS: &str = "
+pub const ALWAYS_ALLOWED: &str = "
 accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown chown32
 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime clock_gettime64
 clock_nanosleep clock_nanosleep_time64 close close_range connect copy_file_range creat dup dup2
@@ -89,7 +89,7 @@ const PERSONALITIES: &[u64] = &[0x0, 0x0008, 0x0002_0000, 0x0002_0008, 0xffff_ff
 /// kernel's ciphers), faults in which have given root on the host to whoever could open such a
 /// socket, and 40 (`AF_VSOCK`), which reaches the hypervisor past every network namespace. The
 /// kernel reads only 32 bits of the number, so no more may be compared.
-const FAMILIES: &[(u64, u64)] = &[
+const ALLOWED_FAMILIES: &[(u64, u64)] = &[
     (0xffff_ffe0, 0),
     (0xffff_fffc, 32),
     (0xffff_fffe, 36),
@@ -101,33 +101,34 @@ const FAMILIES: &[(u64, u64)] = &[
 
 /// Whether everyone may open sockets of this address family.
 pub fn is_family_allowed(family: u64) -> bool {
-    FAMILIES.iter().any(|(mask, value)| family & mask == *value)
+    ALLOWED_FAMILIES.iter().any(|(mask, value)| family & mask == *value)
 }
 
 /// One row of the filter: allow the call when the condition holds.
-pub type Row = (&'static str, Option<Condition>);
+pub type AllowRule = (&'static str, Option<Condition>);
 
 /// The rows for a container that holds these capabilities, and whether `clone3` must answer
 /// ENOSYS (its flags are behind a pointer no filter can read, so C libraries are made to fall
 /// back to `clone`).
-pub fn rows(capabilities: &[String]) -> (Vec<Row>, bool) {
-    let holds = |name: &str| capabilities.iter().any(|capability| capability == name);
-    let mut rows: Vec<Row> = ALWAYS.split_whitespace().map(|name| (name, None)).collect();
+pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
+    let has_capability = |name: &str| capabilities.iter().any(|capability| capability == name);
+    let mut rules: Vec<AllowRule> =
+        ALWAYS_ALLOWED.split_whitespace().map(|name| (name, None)).collect();
     for (capability, names) in BY_CAPABILITY {
-        if holds(capability) {
-            rows.extend(names.split_whitespace().map(|name| (name, None)));
+        if has_capability(capability) {
+            rules.extend(names.split_whitespace().map(|name| (name, None)));
         }
     }
-    rows.extend(
+    rules.extend(
         PERSONALITIES.iter().map(|value| ("personality", Some(Condition::Equal(0, *value)))),
     );
     let family = |(mask, value): &(u64, u64)| Condition::Masked(0, *mask, *value);
-    rows.extend(FAMILIES.iter().map(|bits| ("socket", Some(family(bits)))));
-    let admin = holds("CAP_SYS_ADMIN");
+    rules.extend(ALLOWED_FAMILIES.iter().map(|bits| ("socket", Some(family(bits)))));
+    let admin = has_capability("CAP_SYS_ADMIN");
     if !admin {
-        rows.push(("clone", Some(Condition::Masked(0, CLONE_NAMESPACES, 0))));
+        rules.push(("clone", Some(Condition::Masked(0, CLONE_NAMESPACES, 0))));
     }
-    (rows, !admin)
+    (rules, !admin)
 }
 
 #[cfg(test)]
@@ -135,17 +136,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sockets_are_of_every_family_but_ciphers_and_the_hypervisor_s() {
-        let refused: Vec<u64> = (0..48).filter(|family| !is_family_allowed(*family)).collect();
-        assert_eq!(refused, [38, 40]);
+    fn blocks_only_alg_and_vsock_families() {
+        let denied: Vec<u64> = (0..48).filter(|family| !is_family_allowed(*family)).collect();
+        assert_eq!(denied, [38, 40]);
         assert!(!is_family_allowed(1 << 32 | 40), "the kernel does not see the upper half");
     }
 
     #[test]
-    fn mounting_needs_the_admin_capability() {
+    fn mount_requires_sys_admin() {
         let has = |caps: &[&str], call: &str| {
             let caps: Vec<String> = caps.iter().map(|c| (*c).to_owned()).collect();
-            rows(&caps).0.iter().any(|(name, _)| *name == call)
+            allow_rules(&caps).0.iter().any(|(name, _)| *name == call)
         };
         assert!(!has(&[], "mount"));
         assert!(!has(&[], "unshare"));

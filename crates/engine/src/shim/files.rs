@@ -21,7 +21,7 @@ use rustix::process::fchdir;
 
 use super::process::Confinement;
 use super::user::User;
-use crate::changes::entries::Entries;
+use crate::diff::entries::LayerWriter;
 use crate::inode::Inode;
 use crate::wire::{Failure, FileAction, FileInfo, NO_FILE, READ_ONLY};
 
@@ -49,18 +49,18 @@ pub fn confine(action: &FileAction, container: Confinement) -> Result<Confined<'
 impl Confined<'_> {
     /// Performs the action and returns the exit code. Errors are written to standard error.
     pub fn run(self) -> i32 {
-        let (path, done) = match self.action {
+        let (path, result) = match self.action {
             FileAction::Describe { path } => (path.as_path(), describe(&from_root(path))),
             FileAction::Pack { path, name } => {
                 (path.as_path(), output().and_then(|to| pack::pack(&from_root(path), name, to)))
             }
             FileAction::Export => (Path::new("/"), export()),
-            FileAction::Unpack { folder, keep_owners } => {
-                let unpack = |from| unpack::unpack(from, &from_root(folder), *keep_owners);
-                (folder.as_path(), input().and_then(unpack))
+            FileAction::Unpack { dir, keep_owners } => {
+                let unpack = |from| unpack::unpack(from, &from_root(dir), *keep_owners);
+                (dir.as_path(), input().and_then(unpack))
             }
         };
-        done.map_or_else(|error| report(path, &error), |()| 0)
+        result.map_or_else(|error| report(path, &error), |()| 0)
     }
 }
 
@@ -93,15 +93,15 @@ fn output() -> io::Result<BufWriter<File>> {
 
 fn describe(path: &Path) -> io::Result<()> {
     let inode = Inode::lookup(path)?;
-    let found = inode.metadata();
+    let metadata = inode.metadata();
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let info = FileInfo {
         name: path.file_name().map_or_else(|| "/".to_owned(), |name| text(Path::new(name))),
-        size: found.len(),
-        mode: found.mode(),
-        modified: found.mtime(),
-        link: if found.is_symlink() { text(&inode.link_target()?) } else { String::new() },
-        is_folder: path.is_dir(),
+        size: metadata.len(),
+        mode: metadata.mode(),
+        modified: metadata.mtime(),
+        link: if metadata.is_symlink() { text(&inode.link_target()?) } else { String::new() },
+        is_dir: path.is_dir(),
     };
     let mut output = output()?;
     serde_json::to_writer(&mut output, &info)?;
@@ -124,7 +124,7 @@ fn enter_bare_root() -> Option<OwnedFd> {
 fn export() -> io::Result<()> {
     let root = Inode::lookup(Path::new("."))?;
     let device = root.metadata().dev();
-    let mut archive = Entries::new(output()?, None, None);
+    let mut archive = LayerWriter::new(output()?, None, None);
     root.walk(PathBuf::new(), |inode, name| {
         if !name.as_os_str().is_empty() {
             archive.add(name, inode)?;

@@ -46,27 +46,27 @@ pub fn read_some(fd: &OwnedFd, buffer: &mut [u8]) -> Option<usize> {
 }
 
 /// Sends a text with copies of descriptors. Does not wait until there is room for it.
-pub fn send_descriptors(socket: RawFd, text: &[u8], descriptors: &[RawFd]) -> nix::Result<()> {
+pub fn send_descriptors(socket: RawFd, payload: &[u8], descriptors: &[RawFd]) -> nix::Result<()> {
     let rights = [ControlMessage::ScmRights(descriptors)];
     let rights = if descriptors.is_empty() { &[][..] } else { &rights };
     let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
-    let sent = sendmsg::<()>(socket, &[IoSlice::new(text)], rights, flags, None)?;
-    if sent == text.len() { Ok(()) } else { Err(Errno::EMSGSIZE) }
+    let sent = sendmsg::<()>(socket, &[IoSlice::new(payload)], rights, flags, None)?;
+    if sent == payload.len() { Ok(()) } else { Err(Errno::EMSGSIZE) }
 }
 
 /// Takes the descriptors that came with a text of one byte. There are none if nothing is there now.
 pub fn receive_descriptors(socket: &OwnedFd) -> Vec<OwnedFd> {
     let mut byte = [0];
-    let mut text = [IoSliceMut::new(&mut byte)];
+    let mut payload = [IoSliceMut::new(&mut byte)];
     let mut space = cmsg_space!(RawFd);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT;
-    let message = recvmsg::<()>(socket.as_raw_fd(), &mut text, Some(&mut space), flags);
-    let mut came = Vec::new();
+    let message = recvmsg::<()>(socket.as_raw_fd(), &mut payload, Some(&mut space), flags);
+    let mut received = Vec::new();
     for part in message.iter().filter_map(|message| message.cmsgs().ok()).flatten() {
         if let ControlMessageOwned::ScmRights(raw) = part {
             // SAFETY: the descriptors are new, and nobody else owns them.
-            came.extend(raw.into_iter().map(|raw| unsafe { OwnedFd::from_raw_fd(raw) }));
+            received.extend(raw.into_iter().map(|raw| unsafe { OwnedFd::from_raw_fd(raw) }));
         }
     }
-    came
+    received
 }

@@ -46,7 +46,7 @@ pub fn set_environment(env: &[String]) {
 
 /// Sets a resource limit of this process.
 pub fn set_limit(limit: &Ulimit) -> Result<(), Failure> {
-    crate::ulimit::permit(limit).map_err(failure)?;
+    crate::ulimit::raise_hard_limit(limit).map_err(failure)?;
     let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
     nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
         .map_err(|e| failure(format!("set ulimit {}: {e}", limit.name)))
@@ -54,18 +54,18 @@ pub fn set_limit(limit: &Ulimit) -> Result<(), Failure> {
 
 /// Changes the working directory. Failures have the codes that shells give for commands that cannot run.
 pub fn change_directory(workdir: &str) -> Result<(), Failure> {
-    let refuse = |reason: &str, code| {
+    let invalid = |reason: &str, code| {
         let message = format!("working directory \"{}\" {reason}", excerpt(workdir));
         Failure { message, code }
     };
     if !workdir.starts_with('/') {
-        return Err(refuse("must be an absolute path", NOT_EXECUTABLE));
+        return Err(invalid("must be an absolute path", NOT_EXECUTABLE));
     }
     // The second call fails if the directory is outside of the container's root.
     let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
     entered.map(drop).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => refuse("does not exist", NOT_FOUND),
-        _ => refuse(&format!("cannot be entered: {error}"), NOT_EXECUTABLE),
+        io::ErrorKind::NotFound => invalid("does not exist", NOT_FOUND),
+        _ => invalid(&format!("cannot be entered: {error}"), NOT_EXECUTABLE),
     })
 }
 
@@ -75,9 +75,9 @@ pub fn search_path(env: &[String]) -> &str {
 }
 
 /// Finds a command as a shell does, with the same exit codes for failures.
-pub fn find(name: &str, search: &str) -> Result<PathBuf, Failure> {
+pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
     if name.contains('/') {
-        return match check(Path::new(name)) {
+        return match check_executable(Path::new(name)) {
             Ok(()) => Ok(PathBuf::from(name)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let message = format!("no such file or directory: \"{}\"", excerpt(name));
@@ -89,7 +89,7 @@ pub fn find(name: &str, search: &str) -> Result<PathBuf, Failure> {
     let mut found_denied = false;
     for dir in search.split(':') {
         let path = Path::new(if dir.is_empty() { "." } else { dir }).join(name);
-        match check(&path) {
+        match check_executable(&path) {
             Ok(()) => return Ok(path),
             Err(error) => found_denied |= error.kind() == io::ErrorKind::PermissionDenied,
         }
@@ -107,7 +107,7 @@ fn denied(name: &str) -> Failure {
     Failure { message: format!("permission denied: \"{}\"", excerpt(name)), code: NOT_EXECUTABLE }
 }
 
-fn check(path: &Path) -> io::Result<()> {
+fn check_executable(path: &Path) -> io::Result<()> {
     if std::fs::metadata(path)?.is_dir() {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
@@ -116,10 +116,10 @@ fn check(path: &Path) -> io::Result<()> {
 
 /// Sets how likely the kernel kills this process when memory runs out. The default is 0, because containers must not inherit the
 /// daemon's protection.
-pub fn set_oom_score(asked: Option<i32>) -> Result<(), Failure> {
-    let score = asked.unwrap_or(0);
+pub fn set_oom_score(requested: Option<i32>) -> Result<(), Failure> {
+    let score = requested.unwrap_or(0);
     match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
-        Err(error) if asked.is_some() => {
+        Err(error) if requested.is_some() => {
             let message = format!("set the oom score adjustment to {score}: {error}");
             Err(Failure { message, code: 0 })
         }
@@ -144,7 +144,7 @@ impl Confinement {
     /// Confines this process for good. It must still be privileged. `become_user` may change its user in between.
     pub fn apply(&self, become_user: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let mask = capabilities::mask(&self.capabilities);
-        capabilities::limit(mask);
+        capabilities::restrict_bounding_set(mask);
         // Loading the filter needs privileges, or `no_new_privileges`. In the second case it comes last, so that the filter need
         // not allow the calls in between.
         if !self.no_new_privileges {
@@ -164,14 +164,14 @@ impl Confinement {
     }
 }
 
-fn last_error(what: &str) -> Failure {
-    Failure { message: format!("{what}: {}", io::Error::last_os_error()), code: 0 }
+fn last_error(message: &str) -> Failure {
+    Failure { message: format!("{message}: {}", io::Error::last_os_error()), code: 0 }
 }
 
 fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
-    let step = size_of::<libc::sock_filter>();
+    let instruction_size = size_of::<libc::sock_filter>();
     let program: Vec<libc::sock_filter> = filter
-        .chunks_exact(step)
+        .chunks_exact(instruction_size)
         .map(|bytes| libc::sock_filter {
             code: u16::from_ne_bytes([bytes[0], bytes[1]]),
             jt: bytes[2],
@@ -202,10 +202,10 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
 /// Replaces this process by the command. Returns only if that fails.
 pub fn execute(path: &Path, args: &[String]) -> Failure {
     reset_signals();
-    let text = |bytes: &[u8]| CString::new(bytes).unwrap_or_default();
-    let program = text(path.as_os_str().as_encoded_bytes());
-    let args: Vec<CString> = args.iter().map(|arg| text(arg.as_bytes())).collect();
-    let Err(error) = nix::unistd::execv(&program, &args);
+    let c_string = |bytes: &[u8]| CString::new(bytes).unwrap_or_default();
+    let executable = c_string(path.as_os_str().as_encoded_bytes());
+    let args: Vec<CString> = args.iter().map(|arg| c_string(arg.as_bytes())).collect();
+    let Err(error) = nix::unistd::execv(&executable, &args);
     let code = if error == nix::errno::Errno::ENOENT { NOT_FOUND } else { NOT_EXECUTABLE };
     Failure {
         message: format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc()),

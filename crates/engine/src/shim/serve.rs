@@ -15,7 +15,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use super::exec::Program;
+use super::exec::ExecKind;
 use super::pipe::set_nonblocking;
 use super::setup;
 use super::streams::Streams;
@@ -35,16 +35,16 @@ use command::{Command, Reader};
 pub use seccomp_notifier::SeccompNotifier;
 
 /// Bytes read from a pipe at once: the default capacity of a pipe.
-const CHUNK: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 
 /// Reads that empty the buffers of a terminal, which are much smaller than a pipe's.
 const TERMINAL_READS: usize = 64;
 
 /// Pause after a failed accept, which would fail again at once while there is no free descriptor or memory.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Error of a container that was killed because nobody renewed its lease.
-const LEASE_ENDED: &str = "its lease ended";
+const LEASE_EXPIRED: &str = "its lease ended";
 
 /// The shim's container.
 pub struct Container {
@@ -72,12 +72,12 @@ struct Server {
     clients: Vec<Client>,
     commands: Vec<Command>,
     notifier: SeccompNotifier,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
     /// The time at which the container is killed, unless its lease is renewed before. Such containers must not run twice in a
     /// cluster, also while no daemon runs here.
     lease: Option<Instant>,
     expired: bool,
-    buffer: Box<[u8; CHUNK]>,
+    buffer: Box<[u8; CHUNK_SIZE]>,
     records: Vec<u8>,
 }
 
@@ -110,15 +110,15 @@ pub fn run(
         clients: Vec::new(),
         commands: Vec::new(),
         notifier,
-        ended: None,
+        exit_status: None,
         lease: None,
         expired: false,
-        buffer: Box::new([0; CHUNK]),
+        buffer: Box::new([0; CHUNK_SIZE]),
         records: Vec::new(),
     };
     // The container may have ended before this process could get the signal.
     server.reap();
-    while server.ended.is_none() {
+    while server.exit_status.is_none() {
         server.handle_events(&listener, &signals)?;
     }
     server.finish();
@@ -145,23 +145,23 @@ impl Server {
             match source {
                 Source::Signals => while matches!(signals.read_signal(), Ok(Some(_))) {},
                 Source::Listener => self.accept(listener),
-                Source::Output(index) => self.take_output(index),
+                Source::Output(index) => self.read_output(index),
                 Source::Client(index) => self.serve_client(index, events),
                 Source::CommandStatus(index) => self.command_status(index),
                 Source::CommandOutput(index, output) => self.command_output(index, output),
                 Source::Notifier(index) => {
-                    self.notifier.answer(index, events, &self.container);
+                    self.notifier.handle_event(index, events, &self.container);
                 }
             }
         }
         self.check_lease();
         self.reap();
-        self.clean();
+        self.cleanup();
         Ok(())
     }
 
     fn check_lease(&mut self) {
-        if self.lease.is_some_and(|end| end <= Instant::now()) {
+        if self.lease.is_some_and(|deadline| deadline <= Instant::now()) {
             self.lease = None;
             self.expired = true;
             let _ = kill(self.container.init, Signal::SIGKILL);
@@ -176,9 +176,10 @@ impl Server {
         let mut sources = vec![Source::Signals, Source::Listener];
         let mut fds = vec![watch(signals.as_fd()), watch(listener.as_fd())];
         // Listeners read as fast as the container writes, or it waits for them.
-        let are_ready = self.clients.iter().all(|c| c.role != Role::Listening || c.has_room());
+        let clients_ready =
+            self.clients.iter().all(|c| c.role != Role::Attached || c.has_capacity());
         for (index, output) in self.outputs.iter().enumerate() {
-            if let Some(pipe) = output.pipe.as_ref().filter(|_| are_ready) {
+            if let Some(pipe) = output.pipe.as_ref().filter(|_| clients_ready) {
                 sources.push(Source::Output(index));
                 fds.push(watch(pipe.as_fd()));
             }
@@ -192,15 +193,16 @@ impl Server {
                 sources.push(Source::CommandStatus(index));
                 fds.push(watch(status.as_fd()));
             }
-            let is_read = match command.reader {
-                Reader::Shim => {
-                    self.clients.iter().any(|c| c.role == Role::Exec(command.pid) && c.has_room())
-                }
+            let should_read = match command.reader {
+                Reader::Shim => self
+                    .clients
+                    .iter()
+                    .any(|c| c.role == Role::Exec(command.pid) && c.has_capacity()),
                 Reader::Client => false,
-                Reader::Nobody => true,
+                Reader::Discard => true,
             };
             for (number, output) in command.streams.outputs.iter().enumerate() {
-                if let Some(output) = output.as_ref().filter(|_| is_read) {
+                if let Some(output) = output.as_ref().filter(|_| should_read) {
                     sources.push(Source::CommandOutput(index, number));
                     fds.push(watch(output.as_fd()));
                 }
@@ -210,12 +212,12 @@ impl Server {
             sources.push(Source::Notifier(index));
             fds.push(watch(fd));
         }
-        let left = self.lease.map(|end| end.saturating_duration_since(Instant::now()));
+        let timeout = self.lease.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         // The wait is rounded up, because a wait of less than a millisecond would return at once, again and again.
-        let left = left.map(|left| left + Duration::from_millis(1));
-        let left =
-            left.map_or(PollTimeout::NONE, |left| left.try_into().unwrap_or(PollTimeout::MAX));
-        match poll(&mut fds, left) {
+        let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
+        let timeout = timeout
+            .map_or(PollTimeout::NONE, |timeout| timeout.try_into().unwrap_or(PollTimeout::MAX));
+        match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(format!("poll: {error}")),
         }
@@ -230,7 +232,7 @@ impl Server {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => {
                     // The connection is accepted later, but not at once.
-                    std::thread::sleep(ACCEPT_PAUSE);
+                    std::thread::sleep(ACCEPT_RETRY_DELAY);
                     return;
                 }
             }
@@ -238,7 +240,7 @@ impl Server {
     }
 
     /// Writes the output that is in a pipe to the log.
-    fn take_output(&mut self, index: usize) {
+    fn read_output(&mut self, index: usize) {
         let output = &mut self.outputs[index];
         let Some(pipe) = &output.pipe else { return };
         let time = now();
@@ -250,7 +252,7 @@ impl Server {
             Ok(count) => {
                 output.lines.feed(&self.buffer[..count], time, &mut self.records);
                 let kind = if index == 0 { Kind::Output } else { Kind::Errors };
-                for client in self.clients.iter_mut().filter(|c| c.role == Role::Listening) {
+                for client in self.clients.iter_mut().filter(|c| c.role == Role::Attached) {
                     client.output(kind, &self.buffer[..count]);
                 }
             }
@@ -264,7 +266,7 @@ impl Server {
         self.log.append(&self.records, time);
         self.records.clear();
         // The buffer shrinks again after a burst of output.
-        self.records.shrink_to(2 * CHUNK);
+        self.records.shrink_to(2 * CHUNK_SIZE);
     }
 
     fn serve_client(&mut self, index: usize, events: PollFlags) {
@@ -274,30 +276,30 @@ impl Server {
         }
         if events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
             match client.request() {
-                Ok(Some(request)) => self.answer(index, request),
-                Ok(None) if client.lets_go => self.let_go(index),
+                Ok(Some(request)) => self.handle_request(index, request),
+                Ok(None) if client.detach_requested => self.detach_command(index),
                 Ok(None) => {}
                 Err(failure) => client.fail(&failure),
             }
         }
     }
 
-    fn answer(&mut self, index: usize, request: Request) {
+    fn handle_request(&mut self, index: usize, request: Request) {
         match request {
             Request::Start => {
                 let result = self.start();
-                self.clients[index].conclude(result);
+                self.clients[index].send_result(result);
             }
             Request::Kill { signal } => {
                 let result = match Signal::try_from(signal) {
                     Ok(signal) => kill(self.container.init, signal).map_err(|e| e.to_string()),
                     Err(_) => Err(format!("no such signal: {signal}")),
                 };
-                self.clients[index].conclude(result.map_err(super::failure));
+                self.clients[index].send_result(result.map_err(super::failure));
             }
             Request::Lease { within } => {
                 self.lease = Some(Instant::now() + Duration::from_millis(within));
-                self.clients[index].conclude(Ok(()));
+                self.clients[index].send_result(Ok(()));
             }
             Request::State => {
                 let state = ShimState {
@@ -312,27 +314,27 @@ impl Server {
             Request::Wait => self.clients[index].role = Role::Waiting,
             Request::Attach => {
                 let input: Vec<_> = self.input.iter().map(AsRawFd::as_raw_fd).collect();
-                self.clients[index].role = Role::Listening;
+                self.clients[index].role = Role::Attached;
                 self.clients[index].confirm(&input);
             }
             Request::CloseInput => {
                 // A terminal has no end that others would not notice.
                 drop(self.input.take_if(|_| !self.is_terminal));
-                self.clients[index].conclude(Ok(()));
+                self.clients[index].send_result(Ok(()));
             }
             Request::Resize(size) => {
                 let terminal = self.input.as_ref().filter(|_| self.is_terminal);
                 let resized = terminal.map(|terminal| resize(terminal, size));
                 let resized = resized.ok_or_else(|| super::failure("it has no terminal"));
-                self.clients[index].conclude(resized);
+                self.clients[index].send_result(resized);
             }
-            Request::Exec(command) => self.exec(index, Program::Command(&command), None),
+            Request::Exec(command) => self.exec(index, ExecKind::Command(&command), None),
             Request::Open { command, streams } => {
-                self.exec(index, Program::Command(&command), Some(streams));
+                self.exec(index, ExecKind::Command(&command), Some(streams));
             }
             Request::Files(action) => {
                 let streams = wire::Streams { stdin: true, ..wire::Streams::default() };
-                self.exec(index, Program::Files(&action), Some(streams));
+                self.exec(index, ExecKind::Files(&action), Some(streams));
             }
         }
     }
@@ -354,7 +356,7 @@ impl Server {
         self.container.started_at = Some(time);
         // The file is for a daemon that comes back after the container has ended.
         let path = Path::new(file::STARTED);
-        let _ = swarm_room::spend(path, || fs::write(path, time.to_string()));
+        let _ = swarm_disk::with_reserve(path, || fs::write(path, time.to_string()));
         Ok(())
     }
 
@@ -370,33 +372,33 @@ impl Server {
                 Ok(_) => continue,
             };
             if pid == self.container.init {
-                self.ended = Some(status);
+                self.exit_status = Some(status);
             } else if let Some(index) = self.commands.iter().position(|c| c.pid == pid) {
-                self.command_ended(index, &status);
+                self.handle_command_exit(index, &status);
             } else {
-                self.notifier.ended(pid, &status);
+                self.notifier.handle_child_exit(pid, &status);
             }
         }
     }
 
     /// Drops clients that have their answer or have disconnected, with their commands.
-    fn clean(&mut self) {
-        self.end_abandoned();
-        self.clients.retain(|client| !client.gone && !client.finished());
-        self.notifier.clean();
+    fn cleanup(&mut self) {
+        self.kill_abandoned_commands();
+        self.clients.retain(|client| !client.disconnected && !client.finished());
+        self.notifier.cleanup();
     }
 
     /// Writes the rest of the output and the exit status, and sends the status to all clients that wait.
     fn finish(&mut self) {
         for index in 0..self.outputs.len() {
-            for _ in 0..reads_left(&self.outputs[index].pipe) {
-                self.take_output(index);
+            for _ in 0..max_drain_reads(&self.outputs[index].pipe) {
+                self.read_output(index);
             }
             self.outputs[index].lines.finish(now(), &mut self.records);
         }
         self.log.append(&self.records, now());
-        let mut status = self.ended.take().unwrap_or_default();
-        status.error = self.expired.then(|| LEASE_ENDED.to_owned());
+        let mut status = self.exit_status.take().unwrap_or_default();
+        status.error = self.expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_killed = crate::cgroup::oom_kills(&self.container.cgroup) > 0;
         // A cgroup that is still busy is removed later, with the container.
         let _ = crate::cgroup::remove(&self.container.cgroup);
@@ -415,7 +417,7 @@ fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
 /// delay the report of the end. After a power cut, the container counts as ended by the restart.
 pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
     let (partial, text) = (dir.join("exit.partial"), serde_json::to_vec(status)?);
-    swarm_room::spend(dir, || fs::write(&partial, &text))?;
+    swarm_disk::with_reserve(dir, || fs::write(&partial, &text))?;
     fs::rename(partial, dir.join(file::EXIT))
 }
 
@@ -425,10 +427,10 @@ fn watch(fd: BorrowedFd<'_>) -> PollFd<'_> {
 
 /// The number of reads that empty a pipe or terminal after its process has ended. There must be a limit, because the process may
 /// have given the writing end to others that never stop writing.
-fn reads_left(pipe: &Option<OwnedFd>) -> usize {
+fn max_drain_reads(pipe: &Option<OwnedFd>) -> usize {
     let Some(pipe) = pipe else { return 0 };
     match fcntl(pipe, FcntlArg::F_GETPIPE_SZ).map(usize::try_from) {
-        Ok(Ok(size)) => size.div_ceil(CHUNK),
+        Ok(Ok(size)) => size.div_ceil(CHUNK_SIZE),
         // A read of a terminal gives less than a page at a time.
         _ => TERMINAL_READS,
     }

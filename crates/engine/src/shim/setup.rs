@@ -25,13 +25,13 @@ use self::config::Config;
 use self::copy_up::CopyError;
 use self::first_process::FirstProcess;
 use self::mounts::Sources;
+use super::open_tree::{HostRoot, SharedTrees};
 use super::pipe::read_available;
 use super::process::{Confinement, set_oom_score};
-use super::stdio::Inside;
-use super::tree::{HostRoot, SharedTrees};
-use super::user_namespace::{UserNamespace, check_user, foreign_owner};
-use super::{failure, filter, user};
-use crate::plan::{NO_USERS, Plan, PlanMount, Report, file};
+use super::stdio::ChildStdio;
+use super::user_namespace::{UserNamespace, check_file_owner, check_user};
+use super::{failure, seccomp, user};
+use crate::plan::{Plan, PlanMount, Report, USERNS_ERROR_CODE, file};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
@@ -52,7 +52,7 @@ pub struct Status {
 pub fn build(
     dir: &Path,
     run: &Path,
-    stdio: Inside,
+    stdio: ChildStdio,
     status: Status,
     notifier: &OwnedFd,
     host: (&SharedTrees, HostRoot),
@@ -60,9 +60,9 @@ pub fn build(
     let status_read = status.read.try_clone();
     match create(dir, run, stdio, status, notifier, host) {
         Ok(pid) => Report::Created { pid },
-        Err(problem) => {
+        Err(err) => {
             let reported = status_read.ok().and_then(reported_failure);
-            let Failure { message, code } = reported.unwrap_or(problem);
+            let Failure { message, code } = reported.unwrap_or(err);
             let cgroup = fs::read_to_string(CGROUP_FILE).unwrap_or_default();
             let _ = crate::cgroup::remove(&cgroup);
             Report::Failed { message, code }
@@ -78,7 +78,7 @@ fn reported_failure(status: OwnedFd) -> Option<Failure> {
 fn create(
     dir: &Path,
     run: &Path,
-    stdio: Inside,
+    stdio: ChildStdio,
     status: Status,
     notifier: &OwnedFd,
     (shared, host): (&SharedTrees, HostRoot),
@@ -89,28 +89,28 @@ fn create(
     let mut plan: Plan =
         serde_json::from_slice(&text).map_err(|e| failure(format!("read plan: {e}")))?;
     fs::write(CGROUP_FILE, &plan.cgroup).map_err(|e| failure(format!("write state: {e}")))?;
-    let filter = filter::load(&plan, &plan.capabilities).map_err(failure)?;
+    let filter = seccomp::load(&plan, &plan.capabilities).map_err(failure)?;
 
-    let namespace = UserNamespace::of(&plan)?;
+    let namespace = UserNamespace::open(&plan)?;
     let root_path = rootfs::mount(&plan, run, namespace.as_ref()).map_err(|reason| {
         if namespace.is_some() {
-            Failure { message: reason, code: NO_USERS }
+            Failure { message: reason, code: USERNS_ERROR_CODE }
         } else {
             failure(reason)
         }
     })?;
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets = secrets::mount(&plan, run, std::io::stdin().lock()).map_err(failure)?;
-    let _network = hold_network(&mut plan, host);
+    let _network = open_network_namespace(&mut plan, host);
     let root = Root::open(&root_path).map_err(|e| failure(format!("open root: {e}")))?;
     let user = user::resolve(&user::InRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
     if let Some(namespace) = &namespace {
         check_user(&user)?;
         crate::cgroup::create(&plan.cgroup).map_err(|e| failure(format!("make cgroup: {e}")))?;
-        namespace.make_files_as_root()?;
+        namespace.set_fs_ids_to_root()?;
     }
     fill_volumes(&plan, &root, namespace.as_ref())?;
-    give_streams(&plan, &stdio, &user)?;
+    chown_streams(&plan, &stdio, &user)?;
     check_sysctls(&plan.sysctls).map_err(failure)?;
     let config = Config::new(&plan, &user, run, &root_path).map_err(failure)?;
     set_oom_score(plan.oom_score_adj)?;
@@ -124,7 +124,7 @@ fn create(
             capabilities: plan.capabilities.clone(),
             filter,
             no_new_privileges: plan.no_new_privileges,
-            notifier: filter::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
+            notifier: seccomp::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
         },
         entry: namespace.as_ref().map(|namespace| namespace.entry(&plan, &user)),
         status: status.write.as_raw_fd(),
@@ -137,16 +137,16 @@ fn create(
 
 /// Opens the file of the container's network namespace, which may have been mounted after this process got mounts of its own.
 /// Other files of namespaces are in `/proc`, and are found there.
-fn hold_network(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
+fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     let NetworkMode::Namespace(path) = &mut plan.network else { return None };
-    let file = host.file(path).ok()?;
+    let file = host.open_file(path).ok()?;
     *path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
     Some(file)
 }
 
 /// Gives the user the standard streams: an unprivileged command may open /dev/stdout, as web servers do.
-fn give_streams(plan: &Plan, stdio: &Inside, user: &user::User) -> Result<(), Failure> {
-    let (uid, gid) = (plan.on_host(user.uid), plan.on_host(user.gid));
+fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(), Failure> {
+    let (uid, gid) = (plan.to_host_id(user.uid), plan.to_host_id(user.gid));
     // Without an input of its own, the container has a file of the host at first.
     for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
@@ -158,7 +158,7 @@ fn give_streams(plan: &Plan, stdio: &Inside, user: &user::User) -> Result<(), Fa
 /// Forks the first process and waits until it can be started. Returns its PID.
 fn fork_first(
     first: &FirstProcess<'_>,
-    stdio: Inside,
+    stdio: ChildStdio,
     sources: Sources<'_>,
 ) -> Result<i32, String> {
     let child = launch::spawn(first.plan, |parent| first.run(stdio, sources, &parent))?;
@@ -182,16 +182,16 @@ pub(super) fn fill_volumes(
 ) -> Result<(), Failure> {
     for mount in &plan.mounts {
         let PlanMount::Bind { source, target, copy_up: true, .. } = mount else { continue };
-        let filled = match namespace {
+        let result = match namespace {
             Some(namespace) => {
                 namespace.with_mapped(source, |mapped| copy_up::fill(root, target, mapped))
             }
             None => copy_up::fill(root, target, source),
         };
-        filled.map_err(|CopyError { reason, file }| {
-            let place = mounts::landing(root, target).unwrap_or_else(|_| target.clone());
-            let path: PathBuf = place.join(file).components().collect();
-            namespace.and_then(|_| foreign_owner(plan, &path)).unwrap_or_else(|| {
+        result.map_err(|CopyError { reason, file }| {
+            let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
+            let path: PathBuf = mount_point.join(file).components().collect();
+            namespace.and_then(|_| check_file_owner(plan, &path)).unwrap_or_else(|| {
                 failure(format!("fill a volume with the image's {}: {reason}", path.display()))
             })
         })?;
@@ -202,9 +202,10 @@ pub(super) fn fill_volumes(
 /// Refuses kernel parameters that do not exist. Those of single network interfaces are not checked, because the host has other
 /// interfaces than the container.
 pub(crate) fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), String> {
-    let of_interface = |name: &str| name.split('.').any(|part| matches!(part, "conf" | "neigh"));
+    let is_per_interface =
+        |name: &str| name.split('.').any(|part| matches!(part, "conf" | "neigh"));
     let exists = |name: &str| Path::new("/proc/sys").join(name.replace('.', "/")).exists();
-    match sysctls.keys().find(|name| !of_interface(name) && !exists(name)) {
+    match sysctls.keys().find(|name| !is_per_interface(name) && !exists(name)) {
         Some(name) => Err(format!("there is no sysctl {name} on this node")),
         None => Ok(()),
     }

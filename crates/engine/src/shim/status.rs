@@ -23,7 +23,7 @@ pub fn fail(status: RawFd, failure: &Failure) -> ! {
 
 /// Writes a failure to the pipe that the shim reads.
 pub fn report(status: RawFd, failure: &Failure) {
-    let text = serde_json::to_vec(failure).unwrap_or_default();
+    let json = serde_json::to_vec(failure).unwrap_or_default();
     // SAFETY: the buffer is valid for its length. A closed descriptor is a plain error.
-    unsafe { libc::write(status, text.as_ptr().cast(), text.len()) };
+    unsafe { libc::write(status, json.as_ptr().cast(), json.len()) };
 }

@@ -7,17 +7,17 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use crate::shim::pipe::{pipe, receive_descriptors};
 
 /// What becomes standard input, output and error of a command.
-pub type Inside = [OwnedFd; 3];
+pub type ChildStdio = [OwnedFd; 3];
 
 /// The other ends.
-pub struct Outside {
+pub struct ParentStdio {
     /// The writing end of standard input. Without it, the command finds its input at the end.
     pub input: Option<OwnedFd>,
     /// The reading ends of standard output and error. `None` if there is no second one, and after an end was read.
     pub outputs: [Option<OwnedFd>; 2],
 }
 
-impl Outside {
+impl ParentStdio {
     /// The descriptors for whoever speaks to the command: those of its output, then that of its input.
     pub fn descriptors(&self) -> Vec<RawFd> {
         self.outputs.iter().chain([&self.input]).flatten().map(AsRawFd::as_raw_fd).collect()
@@ -25,31 +25,32 @@ impl Outside {
 }
 
 /// Makes pipes for a command. Output and errors are one stream unless they are to be `apart`.
-pub fn pipes(with_input: bool, apart: bool) -> Result<(Inside, Outside), String> {
+pub fn pipes(with_input: bool, separate_stderr: bool) -> Result<(ChildStdio, ParentStdio), String> {
     // Without an input, this is better than /dev/null: that of the host is not for containers, and theirs may be anything.
     let (stdin, input) = pipe()?;
     let (output, stdout) = pipe()?;
-    let (errors, stderr) = if apart {
+    let (errors, stderr) = if separate_stderr {
         let (errors, stderr) = pipe()?;
         (Some(errors), stderr)
     } else {
         (None, stdout.try_clone().map_err(|e| format!("copy a pipe: {e}"))?)
     };
-    let outside = Outside { input: with_input.then_some(input), outputs: [Some(output), errors] };
-    Ok(([stdin, stdout, stderr], outside))
+    let parent =
+        ParentStdio { input: with_input.then_some(input), outputs: [Some(output), errors] };
+    Ok(([stdin, stdout, stderr], parent))
 }
 
 /// Makes a socket on which a command's process sends its terminal. Until then, the socket is all its streams.
-pub fn terminal() -> Result<(Inside, OwnedFd), String> {
-    let (here, there) =
+pub fn terminal() -> Result<(ChildStdio, OwnedFd), String> {
+    let (parent, child) =
         socketpair(AddressFamily::Unix, SockType::Datagram, None, SockFlag::SOCK_CLOEXEC)
             .map_err(|e| format!("socket pair: {e}"))?;
-    let copy = || there.try_clone().map_err(|e| format!("copy a socket: {e}"));
-    Ok(([copy()?, copy()?, there], here))
+    let copy = || child.try_clone().map_err(|e| format!("copy a socket: {e}"));
+    Ok(([copy()?, copy()?, child], parent))
 }
 
 /// The terminal that the command's process has sent.
-pub fn of_terminal(socket: &OwnedFd) -> Option<Outside> {
+pub fn receive_terminal(socket: &OwnedFd) -> Option<ParentStdio> {
     let terminal = receive_descriptors(socket).pop()?;
-    Some(Outside { input: None, outputs: [Some(terminal), None] })
+    Some(ParentStdio { input: None, outputs: [Some(terminal), None] })
 }

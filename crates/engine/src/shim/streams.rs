@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 
 use super::pipe::{pipe, receive_descriptors};
-use super::stdio::{Inside, terminal};
+use super::stdio::{ChildStdio, terminal};
 use crate::plan::StandardStreams;
 
 /// The shim's ends.
@@ -16,7 +16,7 @@ pub struct Streams {
 }
 
 /// The shim's ends while the container is set up.
-pub enum Outside {
+pub enum PendingStreams {
     Pipes(Streams),
     /// The socket on which the first process sends its terminal.
     Terminal(OwnedFd),
@@ -24,10 +24,10 @@ pub enum Outside {
 
 impl Streams {
     /// Makes the streams.
-    pub fn open(kind: StandardStreams) -> Result<(Inside, Outside), String> {
+    pub fn open(kind: StandardStreams) -> Result<(ChildStdio, PendingStreams), String> {
         if kind == StandardStreams::Terminal {
-            let (inside, socket) = terminal()?;
-            return Ok((inside, Outside::Terminal(socket)));
+            let (child, socket) = terminal()?;
+            return Ok((child, PendingStreams::Terminal(socket)));
         }
         let (stdin, input) = if kind == StandardStreams::Input {
             let (stdin, input) = pipe()?;
@@ -40,13 +40,13 @@ impl Streams {
         let (output, stdout) = pipe()?;
         let (errors, stderr) = pipe()?;
         let streams = Streams { input, outputs: [Some(output), Some(errors)] };
-        Ok(([stdin, stdout, stderr], Outside::Pipes(streams)))
+        Ok(([stdin, stdout, stderr], PendingStreams::Pipes(streams)))
     }
 }
 
-impl Outside {
+impl PendingStreams {
     /// The streams, once the container is set up.
-    pub fn settle(self) -> Result<Streams, String> {
+    pub fn finish(self) -> Result<Streams, String> {
         let socket = match self {
             Self::Pipes(streams) => return Ok(streams),
             Self::Terminal(socket) => socket,

@@ -13,29 +13,29 @@ use crate::shim::pipe::send_descriptors;
 use crate::wire::{Failure, TerminalSize};
 
 /// Folder of the container's terminals.
-const FOLDER: &str = "/dev/pts";
+const DEVPTS_DIR: &str = "/dev/pts";
 /// File that makes a new terminal when it is opened.
-const NEW: &str = "ptmx";
+const PTMX: &str = "ptmx";
 
 /// Gives this process a new terminal as its three standard streams. Its controlling side goes to the shim, through the socket
 /// that standard input has been until now.
 ///
 /// `owner` is its user, as this process's user namespace has him.
-pub fn begin(size: TerminalSize, owner: u32) -> Result<(), Failure> {
+pub fn allocate(size: TerminalSize, owner: u32) -> Result<(), Failure> {
     open_pair(size, owner)
-        .and_then(|(controlling, terminal)| {
-            send_descriptors(libc::STDIN_FILENO, b"t", &[controlling.as_raw_fd()])?;
+        .and_then(|(master, terminal)| {
+            send_descriptors(libc::STDIN_FILENO, b"t", &[master.as_raw_fd()])?;
             for target in 0..=2 {
                 // SAFETY: the first descriptor is open, and nothing uses the second one any more.
                 Errno::result(unsafe { libc::dup2(terminal.as_raw_fd(), target) })?;
             }
             Ok(())
         })
-        .map_err(|e| failure(format!("open a terminal in {FOLDER}: {}", e.desc())))
+        .map_err(|e| failure(format!("open a terminal in {DEVPTS_DIR}: {}", e.desc())))
 }
 
 /// Makes the terminal on standard input that of this process's session, so that it sends signals to the command.
-pub fn control() -> nix::Result<()> {
+pub fn set_controlling() -> nix::Result<()> {
     // SAFETY: plain numbers.
     Errno::result(unsafe { libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0) }).map(drop)
 }
@@ -51,19 +51,19 @@ pub fn resize(terminal: &OwnedFd, size: TerminalSize) {
 fn open_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedFd)> {
     // A process of the container may have put something else there. The kernel alone makes files in the right file system.
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let folder = open(FOLDER, flags, Mode::empty())?;
-    if fstatfs(&folder)?.filesystem_type() != DEVPTS_SUPER_MAGIC {
+    let dir = open(DEVPTS_DIR, flags, Mode::empty())?;
+    if fstatfs(&dir)?.filesystem_type() != DEVPTS_SUPER_MAGIC {
         return Err(Errno::ENODEV);
     }
     // The terminal belongs to whoever opens it.
     setfsuid(Uid::from_raw(owner));
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
     let resolve = ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS;
-    let controlling = openat2(&folder, NEW, OpenHow::new().flags(flags).resolve(resolve))?;
+    let master = openat2(&dir, PTMX, OpenHow::new().flags(flags).resolve(resolve))?;
     let unlocked: libc::c_int = 0;
     let size =
         libc::winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };
-    let fd = controlling.as_raw_fd();
+    let fd = master.as_raw_fd();
     // SAFETY: the kernel reads a number, a size, and a plain number. The new descriptor has no other owner.
     let terminal = unsafe {
         Errno::result(libc::ioctl(fd, libc::TIOCSPTLCK, &raw const unlocked))?;
@@ -71,5 +71,5 @@ fn open_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedFd)> 
         let terminal: RawFd = Errno::result(libc::ioctl(fd, libc::TIOCGPTPEER, flags.bits()))?;
         OwnedFd::from_raw_fd(terminal)
     };
-    Ok((controlling, terminal))
+    Ok((master, terminal))
 }

@@ -14,7 +14,7 @@ use crate::inode::Inode;
 use crate::wire::Failure;
 
 /// Most bytes that are read of an account file, because images may have files of any size.
-const MAX_ACCOUNTS: u64 = 1 << 20;
+const MAX_ACCOUNT_FILE_SIZE: u64 = 1 << 20;
 
 /// The user and groups of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,55 +55,55 @@ pub struct InRoot<'a>(pub &'a Root);
 
 impl Accounts for InRoot<'_> {
     fn read(&self, path: &str) -> String {
-        let inode = self.0.resolve(path).ok().and_then(|found| Inode::new(found.into()).ok());
-        inode.and_then(|inode| inode.open().ok()).map(text).unwrap_or_default()
+        let inode = self.0.resolve(path).ok().and_then(|handle| Inode::new(handle.into()).ok());
+        inode.and_then(|inode| inode.open().ok()).map(read_limited).unwrap_or_default()
     }
 }
 
 /// Reads in the root file system of this process.
-pub struct Here;
+pub struct CurrentRoot;
 
-impl Accounts for Here {
+impl Accounts for CurrentRoot {
     fn read(&self, path: &str) -> String {
         // The caller is under the container's device rules, but still has all capabilities. With those, a symlink into /proc
         // could read the kernel log or, in a shared PID namespace, files of the host.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS).ok();
-        file.filter(|file| fstatfs(file).is_ok_and(|found| found.f_type != PROC_SUPER_MAGIC))
-            .map(|file| text(file.into()))
+        file.filter(|file| fstatfs(file).is_ok_and(|stat| stat.f_type != PROC_SUPER_MAGIC))
+            .map(|file| read_limited(file.into()))
             .unwrap_or_default()
     }
 }
 
-fn text(file: File) -> String {
+fn read_limited(file: File) -> String {
     let mut bytes = Vec::new();
     if file.metadata().is_ok_and(|meta| meta.is_file()) {
         // After an error, the part that was read counts.
-        let _ = file.take(MAX_ACCOUNTS).read_to_end(&mut bytes);
+        let _ = file.take(MAX_ACCOUNT_FILE_SIZE).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Resolves `user`, which is `name|uid[:group|gid]` or empty for root, and `extra` groups.
-pub fn resolve(from: &impl Accounts, user: &str, extra: &[String]) -> Result<User, String> {
-    let passwd = from.read("/etc/passwd");
-    let group_file = from.read("/etc/group");
+pub fn resolve(accounts: &impl Accounts, user: &str, extra: &[String]) -> Result<User, String> {
+    let passwd = accounts.read("/etc/passwd");
+    let group_file = accounts.read("/etc/group");
     let (name, group) = match user.split_once(':') {
         Some((name, group)) => (name, Some(group).filter(|group| !group.is_empty())),
         None => (user, None),
     };
     let name = if name.is_empty() { "0" } else { name };
-    let entry = passwd.lines().map(fields).find(|f| f.len() >= 4 && is(f, name));
-    let (account, uid, own_gid, home) = match &entry {
-        Some(f) => (f[0], number(f[2]), number(f[3]), f.get(5).copied().unwrap_or("/")),
-        None => ("", number(name), Some(0), "/"),
+    let entry = passwd.lines().map(fields).find(|f| f.len() >= 4 && entry_matches(f, name));
+    let (account, uid, primary_gid, home) = match &entry {
+        Some(f) => (f[0], parse_id(f[2]), parse_id(f[3]), f.get(5).copied().unwrap_or("/")),
+        None => ("", parse_id(name), Some(0), "/"),
     };
     let uid = uid.ok_or_else(|| {
         format!("unable to find user {}: no matching entry in passwd file", excerpt(name))
     })?;
     let gid = match group {
         Some(group) => group_id(&group_file, group)?,
-        None => own_gid.unwrap_or(0),
+        None => primary_gid.unwrap_or(0),
     };
     let mut groups = vec![gid];
     if group.is_none() && !account.is_empty() {
@@ -122,18 +122,18 @@ fn fields(line: &str) -> Vec<&str> {
     line.split(':').collect()
 }
 
-fn number(text: &str) -> Option<u32> {
+fn parse_id(text: &str) -> Option<u32> {
     text.parse().ok().filter(|id| *id < u32::MAX)
 }
 
 /// Whether the entry has this name or this id.
-fn is(entry: &[&str], name: &str) -> bool {
-    entry[0] == name || (number(name).is_some() && number(entry[2]) == number(name))
+fn entry_matches(entry: &[&str], name: &str) -> bool {
+    entry[0] == name || (parse_id(name).is_some() && parse_id(entry[2]) == parse_id(name))
 }
 
 fn group_id(groups: &str, group: &str) -> Result<u32, String> {
-    let entry = groups.lines().map(fields).find(|f| f.len() >= 3 && is(f, group));
-    entry.and_then(|f| number(f[2])).or_else(|| number(group)).ok_or_else(|| {
+    let entry = groups.lines().map(fields).find(|f| f.len() >= 3 && entry_matches(f, group));
+    entry.and_then(|f| parse_id(f[2])).or_else(|| parse_id(group)).ok_or_else(|| {
         format!("unable to find group {}: no matching entry in group file", excerpt(group))
     })
 }
@@ -143,7 +143,7 @@ fn memberships(groups: &str, account: &str) -> Vec<u32> {
         .lines()
         .map(fields)
         .filter(|f| f.len() >= 4 && f[3].split(',').any(|member| member == account))
-        .filter_map(|f| number(f[2]))
+        .filter_map(|f| parse_id(f[2]))
         .collect()
 }
 
@@ -151,9 +151,9 @@ fn memberships(groups: &str, account: &str) -> Vec<u32> {
 mod tests {
     use super::*;
 
-    struct Fixed;
+    struct FakeAccounts;
 
-    impl Accounts for Fixed {
+    impl Accounts for FakeAccounts {
         fn read(&self, path: &str) -> String {
             match path {
                 "/etc/passwd" => "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34::/srv:/bin/sh\n",
@@ -164,24 +164,24 @@ mod tests {
     }
 
     #[test]
-    fn a_name_brings_its_group_home_and_memberships() {
-        let user = resolve(&Fixed, "web", &[]).unwrap();
+    fn resolves_group_home_and_memberships_by_name() {
+        let user = resolve(&FakeAccounts, "web", &[]).unwrap();
         let expected = User { uid: 33, gid: 34, groups: vec![34, 110], home: "/srv".to_owned() };
         assert_eq!(user, expected);
-        assert_eq!(resolve(&Fixed, "33", &[]).unwrap(), expected);
+        assert_eq!(resolve(&FakeAccounts, "33", &[]).unwrap(), expected);
     }
 
     #[test]
-    fn numbers_need_no_entry() {
-        let user = resolve(&Fixed, "1000:2000", &["ssl".to_owned()]).unwrap();
+    fn numeric_ids_need_no_entry() {
+        let user = resolve(&FakeAccounts, "1000:2000", &["ssl".to_owned()]).unwrap();
         assert_eq!((user.uid, user.gid, user.groups), (1000, 2000, vec![110, 2000]));
-        assert_eq!(resolve(&Fixed, "", &[]).unwrap().home, "/root");
+        assert_eq!(resolve(&FakeAccounts, "", &[]).unwrap().home, "/root");
     }
 
     #[test]
-    fn an_unknown_name_is_named() {
-        let error = resolve(&Fixed, "nobody", &[]).unwrap_err();
+    fn error_includes_unknown_name() {
+        let error = resolve(&FakeAccounts, "nobody", &[]).unwrap_err();
         assert!(error.contains("nobody"), "{error}");
-        assert!(resolve(&Fixed, "web:nogroup", &[]).unwrap_err().contains("nogroup"));
+        assert!(resolve(&FakeAccounts, "web:nogroup", &[]).unwrap_err().contains("nogroup"));
     }
 }

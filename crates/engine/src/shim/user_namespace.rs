@@ -23,9 +23,9 @@ use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use pathrs::Root;
 
 use super::failure;
-use super::tree::{Attributes, Tree};
+use super::open_tree::{Attributes, Tree};
 use super::user::User;
-use crate::plan::{NO_USERS, Plan, PlanMount};
+use crate::plan::{Plan, PlanMount, USERNS_ERROR_CODE};
 use crate::spec::NetworkMode;
 use crate::volume::DATA;
 use crate::wire::Failure;
@@ -36,23 +36,23 @@ const NS_GET_USERNS: libc::Ioctl = 0xb701;
 const SECBIT_NO_SETUID_FIXUP: libc::c_ulong = 1 << 2;
 
 /// Number of user and group ids in a container.
-const IDS: u32 = 1 << 16;
+const ID_COUNT: u32 = 1 << 16;
 
 /// A container's user namespace.
 pub struct UserNamespace {
     namespace: OwnedFd,
     /// The id on the host of the container's root.
-    first: u32,
+    base_id: u32,
 }
 
 impl UserNamespace {
     /// `None` if the container has the host's users. Fails with [`NO_USERS`] if this host cannot give it a user namespace.
-    pub fn of(plan: &Plan) -> Result<Option<Self>, Failure> {
-        let Some(first) = plan.users else { return Ok(None) };
-        let namespace = owner(&plan.network).map_err(no_users)?;
-        let users = Self { namespace, first };
-        users.check(plan).map_err(no_users)?;
-        Ok(Some(users))
+    pub fn open(plan: &Plan) -> Result<Option<Self>, Failure> {
+        let Some(base_id) = plan.userns_root_id else { return Ok(None) };
+        let namespace = open_owner(&plan.network).map_err(userns_failure)?;
+        let userns = Self { namespace, base_id };
+        userns.check(plan).map_err(userns_failure)?;
+        Ok(Some(userns))
     }
 
     /// Checks that the file systems of all binds and volumes can map ids.
@@ -77,49 +77,49 @@ impl UserNamespace {
     /// kernel such as `/proc`, whose ids cannot be mapped.
     pub fn mapping(&self, source: &Path) -> Option<RawFd> {
         let unmapped = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
-        let is_of_kernel =
-            statfs(source).is_ok_and(|found| unmapped.contains(&found.filesystem_type()));
+        let is_pseudo_fs =
+            statfs(source).is_ok_and(|stat| unmapped.contains(&stat.filesystem_type()));
         let kind = fs::metadata(source).map(|meta| meta.file_type());
         let is_device = kind.is_ok_and(|kind| kind.is_char_device() || kind.is_block_device());
-        (!is_of_kernel && !is_device).then_some(self.namespace.as_raw_fd())
+        (!is_pseudo_fs && !is_device).then_some(self.namespace.as_raw_fd())
     }
 
     /// Calls `work` with a path where the volume's files have the container's ids, as the files in its root have.
     pub fn with_mapped<E: From<String>>(
         &self,
         volume: &Path,
-        work: impl FnOnce(&Path) -> Result<(), E>,
+        f: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<(), E> {
-        let place = Path::new("./volume");
+        let target = Path::new("./volume");
         // The folder around a volume's content belongs to the volume too. That around a folder of the host does not.
-        let (folder, content) = match volume.parent() {
-            Some(folder) if volume.ends_with(DATA) => (folder, place.join(DATA)),
-            _ => (volume, place.to_owned()),
+        let (dir, content) = match volume.parent() {
+            Some(dir) if volume.ends_with(DATA) => (dir, target.join(DATA)),
+            _ => (volume, target.to_owned()),
         };
-        let mapped = fs::create_dir_all(place).and_then(|()| {
-            let user_namespace = self.mapping(folder);
+        let mapped = fs::create_dir_all(target).and_then(|()| {
+            let user_namespace = self.mapping(dir);
             let mapped = Attributes { private: true, user_namespace, ..Attributes::default() };
-            let tree = Tree::open(folder, folder != volume, mapped)?;
-            tree.attach(File::open(place)?.as_fd())
+            let tree = Tree::open(dir, dir != volume, mapped)?;
+            tree.attach(File::open(target)?.as_fd())
         });
-        mapped.map_err(|e| format!("map the ids of {}: {e}", folder.display()))?;
-        let done = work(&content);
-        let _ = umount2(place, MntFlags::MNT_DETACH);
-        done
+        mapped.map_err(|e| format!("map the ids of {}: {e}", dir.display()))?;
+        let result = f(&content);
+        let _ = umount2(target, MntFlags::MNT_DETACH);
+        result
     }
 
     /// Makes the container's root the owner of all files that this process and its children make from now on.
-    pub fn make_files_as_root(&self) -> Result<(), Failure> {
-        let keep = |bits: libc::c_ulong| {
+    pub fn set_fs_ids_to_root(&self) -> Result<(), Failure> {
+        let set_securebits = |bits: libc::c_ulong| {
             // SAFETY: plain numbers.
             Errno::result(unsafe { libc::prctl(libc::PR_SET_SECUREBITS, bits) })
         };
-        keep(SECBIT_NO_SETUID_FIXUP)
+        set_securebits(SECBIT_NO_SETUID_FIXUP)
             .map(|_| {
-                setfsgid(Gid::from_raw(self.first));
-                setfsuid(Uid::from_raw(self.first));
+                setfsgid(Gid::from_raw(self.base_id));
+                setfsuid(Uid::from_raw(self.base_id));
             })
-            .and_then(|()| keep(0))
+            .and_then(|()| set_securebits(0))
             .map(drop)
             .map_err(|e| failure(format!("make files as the container's root: {e}")))
     }
@@ -131,19 +131,19 @@ impl UserNamespace {
     }
 }
 
-fn no_users(message: String) -> Failure {
-    Failure { message, code: NO_USERS }
+fn userns_failure(message: String) -> Failure {
+    Failure { message, code: USERNS_ERROR_CODE }
 }
 
 /// Refuses a user whose ids do not exist in a user namespace.
 pub fn check_user(user: &User) -> Result<(), Failure> {
-    match user.groups.iter().chain([&user.uid, &user.gid]).find(|id| **id >= IDS) {
+    match user.groups.iter().chain([&user.uid, &user.gid]).find(|id| **id >= ID_COUNT) {
         Some(id) => Err(failure(format!(
             "user {}:{} needs the id {id}, and a container with users of its own has only 0 to {}: \
              use --userns host",
             user.uid,
             user.gid,
-            IDS - 1
+            ID_COUNT - 1
         ))),
         None => Ok(()),
     }
@@ -151,17 +151,17 @@ pub fn check_user(user: &User) -> Result<(), Failure> {
 
 /// Returns a failure if the owner of a file in the image does not exist in a user namespace, so that the file cannot be copied
 /// into a volume. The failure is not [`NO_USERS`], because an image must not decide that its container gets the host's users.
-pub fn foreign_owner(plan: &Plan, path: &Path) -> Option<Failure> {
+pub fn check_file_owner(plan: &Plan, path: &Path) -> Option<Failure> {
     let owner = match owner_on_disk(plan, path)? {
-        (uid, _) if uid >= IDS => format!("user {uid}"),
-        (_, gid) if gid >= IDS => format!("group {gid}"),
+        (uid, _) if uid >= ID_COUNT => format!("user {uid}"),
+        (_, gid) if gid >= ID_COUNT => format!("group {gid}"),
         _ => return None,
     };
     Some(failure(format!(
         "the image's {} belongs to {owner}, and a container with users of its own has \
          only 0 to {}: use --userns host",
         path.display(),
-        IDS - 1
+        ID_COUNT - 1
     )))
 }
 
@@ -173,19 +173,19 @@ fn owner_on_disk(plan: &Plan, path: &Path) -> Option<(u32, u32)> {
 }
 
 /// Opens the user namespace that owns the container's network namespace.
-fn owner(network: &NetworkMode) -> Result<OwnedFd, String> {
+fn open_owner(network: &NetworkMode) -> Result<OwnedFd, String> {
     let NetworkMode::Namespace(path) = network else {
         return Err("its network is the host's".to_owned());
     };
-    let open = |e: io::Error| format!("open {}: {e}", path.display());
-    let network = File::open(path).map_err(open)?;
+    let open_error = |e: io::Error| format!("open {}: {e}", path.display());
+    let network = File::open(path).map_err(open_error)?;
     // SAFETY: the request takes no argument. The result is checked, and nobody else owns it.
     let owner = unsafe {
         let fd = Errno::result(libc::ioctl(network.as_raw_fd(), NS_GET_USERNS));
-        File::from_raw_fd(fd.map_err(|e| open(e.into()))?)
+        File::from_raw_fd(fd.map_err(|e| open_error(e.into()))?)
     };
-    let number = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(open);
-    if number(owner.metadata())? == number(fs::metadata("/proc/self/ns/user"))? {
+    let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(open_error);
+    if inode(owner.metadata())? == inode(fs::metadata("/proc/self/ns/user"))? {
         return Err("its network belongs to the host".to_owned());
     }
     Ok(owner.into())
@@ -222,7 +222,7 @@ impl Entry {
             .map_err(|e| failure(format!("enter the user namespace: {e}")))
     }
 
-    pub fn become_user(&self) -> Result<(), Failure> {
+    pub fn switch_user(&self) -> Result<(), Failure> {
         self.user.apply()
     }
 }

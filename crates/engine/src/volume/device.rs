@@ -51,12 +51,12 @@ pub enum Device {
 
 impl Device {
     /// Parses the options. Returns `None` if there are none, because the volume then has its own content.
-    pub fn of(options: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    pub fn parse(options: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         if options.is_empty() {
             return Ok(None);
         }
-        let text = |key: &str| options.get(key).filter(|value: &&String| !value.is_empty());
-        let (Some(kind), Some(device)) = (text("type"), text("device")) else {
+        let get = |key: &str| options.get(key).filter(|value: &&String| !value.is_empty());
+        let (Some(kind), Some(device)) = (get("type"), get("device")) else {
             return Err("its options need type and device".into());
         };
         if let Some(key) =
@@ -64,23 +64,24 @@ impl Device {
         {
             return Err(format!("unknown option {key}: want type, o and device"));
         }
-        let words = text("o").map(String::as_str).unwrap_or_default();
-        let words: Vec<&str> = words.split(',').map(str::trim).filter(|w| !w.is_empty()).collect();
-        let recursive = words.contains(&"rbind");
-        if recursive || words.contains(&"bind") {
+        let mount_opts = get("o").map(String::as_str).unwrap_or_default();
+        let mount_opts: Vec<&str> =
+            mount_opts.split(',').map(str::trim).filter(|w| !w.is_empty()).collect();
+        let recursive = mount_opts.contains(&"rbind");
+        if recursive || mount_opts.contains(&"bind") {
             let path = PathBuf::from(device);
             if !path.is_absolute() {
                 return Err("device must be an absolute path of the node".to_owned());
             }
-            let (read_only, flags) = (words.contains(&"ro"), bind_flags(&words));
+            let (read_only, flags) = (mount_opts.contains(&"ro"), bind_flags(&mount_opts));
             return Ok(Some(Self::Path { path, read_only, recursive, flags }));
         }
         let mut flags = MsFlags::MS_NODEV;
         let mut data = Vec::new();
-        for word in words {
-            match FLAGS.iter().find(|(name, ..)| *name == word) {
+        for option in mount_opts {
+            match FLAGS.iter().find(|(name, ..)| *name == option) {
                 Some((_, flag, set)) => flags.set(*flag, *set),
-                None => data.push(word.to_owned()),
+                None => data.push(option.to_owned()),
             }
         }
         Ok(Some(Self::FileSystem { kind: kind.clone(), device: device.clone(), flags, data }))
@@ -99,12 +100,12 @@ fn bind_flags(options: &[&str]) -> u64 {
 }
 
 /// Mounts a file system on `place`, which no container can replace. Blocks until the server of a network file system answers.
-pub fn mount_on(place: &Path, device: &Device) -> Result<(), String> {
+pub fn mount_on(target: &Path, device: &Device) -> Result<(), String> {
     let Device::FileSystem { kind, device, flags, data } = device else { return Ok(()) };
     let data = with_address(kind, device, data)?.join(",");
-    let held = directory(place).map_err(|e| format!("open {}: {e}", place.display()))?;
-    let target = format!("/proc/self/fd/{}", held.as_raw_fd());
-    mount(Some(device.as_str()), target.as_str(), Some(kind.as_str()), *flags, Some(data.as_str()))
+    let dir = open_dir(target).map_err(|e| format!("open {}: {e}", target.display()))?;
+    let fd_path = format!("/proc/self/fd/{}", dir.as_raw_fd());
+    mount(Some(device.as_str()), fd_path.as_str(), Some(kind.as_str()), *flags, Some(data.as_str()))
         .map_err(|errno| match errno {
             Errno::ENODEV => format!("the kernel of this node knows no file system {kind}"),
             errno => format!("mount {} as {kind}: {}", printable(device), errno.desc()),
@@ -117,30 +118,30 @@ fn printable(source: &str) -> &str {
 }
 
 /// Unmounts all file systems on `place`. Running containers keep theirs.
-pub fn unmount(place: &Path) -> io::Result<()> {
+pub fn unmount(target: &Path) -> io::Result<()> {
     for _ in 0..MAX_STACKED {
-        if !is_mounted(place)? {
+        if !is_mounted(target)? {
             return Ok(());
         }
-        umount2(place, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
+        umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
     }
-    Err(io::Error::other(format!("{} is still a mount point", place.display())))
+    Err(io::Error::other(format!("{} is still a mount point", target.display())))
 }
 
 /// Whether something is mounted on `place`. This does not use stat(2), which could wait for a server.
-pub fn is_mounted(place: &Path) -> io::Result<bool> {
-    let table = fs::read_to_string("/proc/self/mountinfo")?;
-    let points = table.lines().filter_map(|line| line.split(' ').nth(4));
-    Ok(points.map(unescaped).any(|point| Path::new(&point) == place))
+pub fn is_mounted(target: &Path) -> io::Result<bool> {
+    let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
+    let points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
+    Ok(points.map(unescape).any(|point| Path::new(&point) == target))
 }
 
 /// Decodes spaces and similar characters, which are `\040` in the kernel's table.
-fn unescaped(point: &str) -> String {
+fn unescape(point: &str) -> String {
     let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    codes.iter().fold(point.to_owned(), |text, (code, letter)| text.replace(code, letter))
+    codes.iter().fold(point.to_owned(), |text, (code, ch)| text.replace(code, ch))
 }
 
-fn directory(path: &Path) -> io::Result<File> {
+fn open_dir(path: &Path) -> io::Result<File> {
     let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW;
     OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
@@ -153,86 +154,93 @@ fn with_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>
         "cifs" | "smb3" => device.trim_start_matches('/').split('/').next().unwrap_or_default(),
         _ => return Ok(data),
     };
-    let given = data.iter().position(|word| word.starts_with("addr=") || word.starts_with("ip="));
-    let name = match given {
+    let addr_index =
+        data.iter().position(|option| option.starts_with("addr=") || option.starts_with("ip="));
+    let name = match addr_index {
         Some(index) => data.remove(index).split_once('=').map(|(_, host)| host.to_owned()),
         None => Some(host.to_owned()),
     };
     let name = name.filter(|name| !name.is_empty()).ok_or("no server is named: want o: addr=…")?;
     // The name may be a fragment of the credentials in the device.
-    let shown = if printable(device) == device { printable(&name) } else { "the server" };
-    data.push(format!("addr={}", address(&name, shown)?));
+    let display_name = if printable(device) == device { printable(&name) } else { "the server" };
+    data.push(format!("addr={}", resolve_host(&name, display_name)?));
     Ok(data)
 }
 
 /// Resolves `host`. Errors name it `shown`.
-fn address(host: &str, shown: &str) -> Result<IpAddr, String> {
+fn resolve_host(host: &str, display_name: &str) -> Result<IpAddr, String> {
     if let Ok(address) = host.trim_matches(['[', ']']).parse() {
         return Ok(address);
     }
-    let found = (host, 0).to_socket_addrs().map_err(|e| format!("look up {shown}: {e}"))?;
-    let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
-    found.sort_by_key(IpAddr::is_ipv6);
-    found.first().copied().ok_or_else(|| format!("{shown} has no address"))
+    let addrs = (host, 0).to_socket_addrs().map_err(|e| format!("look up {display_name}: {e}"))?;
+    let mut addrs: Vec<IpAddr> = addrs.map(|address| address.ip()).collect();
+    addrs.sort_by_key(IpAddr::is_ipv6);
+    addrs.first().copied().ok_or_else(|| format!("{display_name} has no address"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(options: &[(&str, &str)]) -> Result<Option<Device>, String> {
-        Device::of(&options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect())
+    fn parse(options: &[(&str, &str)]) -> Result<Option<Device>, String> {
+        Device::parse(&options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect())
     }
 
     #[test]
-    fn options_say_what_is_mounted() {
-        assert_eq!(of(&[]), Ok(None));
-        let bound = of(&[("type", "none"), ("o", "rbind,ro"), ("device", "/srv/x")]);
-        let want = Device::Path {
+    fn parses_bind_and_filesystem_options() {
+        assert_eq!(parse(&[]), Ok(None));
+        let bound = parse(&[("type", "none"), ("o", "rbind,ro"), ("device", "/srv/x")]);
+        let expected = Device::Path {
             path: "/srv/x".into(),
             read_only: true,
             recursive: true,
             flags: libc::MOUNT_ATTR_NODEV,
         };
-        assert_eq!(bound, Ok(Some(want)));
-        let share =
-            of(&[("type", "nfs"), ("o", "addr=10.0.0.9,ro,soft,noexec,exec"), ("device", ":/x")]);
-        let want = Device::FileSystem {
+        assert_eq!(bound, Ok(Some(expected)));
+        let share = parse(&[
+            ("type", "nfs"),
+            ("o", "addr=10.0.0.9,ro,soft,noexec,exec"),
+            ("device", ":/x"),
+        ]);
+        let expected = Device::FileSystem {
             kind: "nfs".into(),
             device: ":/x".into(),
             flags: MsFlags::MS_NODEV | MsFlags::MS_RDONLY,
             data: vec!["addr=10.0.0.9".into(), "soft".into()],
         };
-        assert_eq!(share, Ok(Some(want)));
+        assert_eq!(share, Ok(Some(expected)));
     }
 
     #[test]
-    fn options_that_mount_nothing_say_what_is_missing() {
-        for (options, want) in [
+    fn rejects_invalid_options() {
+        for (options, expected) in [
             (vec![("type", "nfs")], "need type and device"),
             (vec![("type", "none"), ("device", "x"), ("o", "bind")], "must be an absolute path"),
             (vec![("type", "tmpfs"), ("device", "tmpfs"), ("size", "1g")], "unknown option size"),
         ] {
-            let error = of(&options).unwrap_err();
-            assert!(error.contains(want), "{error}");
+            let error = parse(&options).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn the_kernel_is_told_the_servers_address() {
-        let told = |kind, device: &str, data: &[&str]| {
-            let data: Vec<String> = data.iter().map(|word| (*word).to_owned()).collect();
+    fn adds_server_address_to_options() {
+        let options = |kind, device: &str, data: &[&str]| {
+            let data: Vec<String> = data.iter().map(|option| (*option).to_owned()).collect();
             with_address(kind, device, &data).map(|data| data.join(","))
         };
-        assert_eq!(told("nfs", ":/x", &["addr=10.0.0.9", "rw"]).as_deref(), Ok("rw,addr=10.0.0.9"));
-        assert_eq!(told("nfs4", "10.0.0.9:/x", &[]).as_deref(), Ok("addr=10.0.0.9"));
         assert_eq!(
-            told("cifs", "//10.0.0.9/x", &["vers=3"]).as_deref(),
+            options("nfs", ":/x", &["addr=10.0.0.9", "rw"]).as_deref(),
+            Ok("rw,addr=10.0.0.9")
+        );
+        assert_eq!(options("nfs4", "10.0.0.9:/x", &[]).as_deref(), Ok("addr=10.0.0.9"));
+        assert_eq!(
+            options("cifs", "//10.0.0.9/x", &["vers=3"]).as_deref(),
             Ok("vers=3,addr=10.0.0.9")
         );
-        let error = told("cifs", "//u:hunter2\0/x@server/share", &[]).unwrap_err();
+        let error = options("cifs", "//u:hunter2\0/x@server/share", &[]).unwrap_err();
         assert!(error.starts_with("look up the server"), "{error}");
-        assert_eq!(told("tmpfs", "tmpfs", &["size=1m"]).as_deref(), Ok("size=1m"));
-        assert!(told("nfs", ":/x", &[]).unwrap_err().contains("no server is named"));
+        assert_eq!(options("tmpfs", "tmpfs", &["size=1m"]).as_deref(), Ok("size=1m"));
+        assert!(options("nfs", ":/x", &[]).unwrap_err().contains("no server is named"));
     }
 }

@@ -9,21 +9,21 @@ use std::path::Path;
 use super::{DATA, Volume, check_name, device};
 
 /// The name of the file.
-const FILE: &str = "volume.json";
+const RECORD_FILE: &str = "volume.json";
 /// The name that a damaged file gets.
-const DAMAGED: &str = "volume.damaged";
+const CORRUPT_FILE: &str = "volume.damaged";
 
 /// Reads the record in a volume's folder. A damaged record is an [`ErrorKind::InvalidData`].
 pub fn read(dir: &Path) -> io::Result<Volume> {
-    let text = fs::read(dir.join(FILE))?;
-    let volume = serde_json::from_slice(&text);
+    let json = fs::read(dir.join(RECORD_FILE))?;
+    let volume = serde_json::from_slice(&json);
     let volume: Volume = volume.map_err(|e| io::Error::new(ErrorKind::InvalidData, e))?;
     Ok(Volume { mountpoint: dir.join(DATA), ..volume })
 }
 
 /// Writes the record. Only root can read it, because options may contain a password.
 pub fn write(dir: &Path, volume: &Volume) -> io::Result<()> {
-    swarm_room::save(&dir.join(FILE), 0o600, &serde_json::to_vec(volume)?).map(drop)
+    swarm_disk::write_atomic(&dir.join(RECORD_FILE), 0o600, &serde_json::to_vec(volume)?).map(drop)
 }
 
 /// Repairs the records of all volumes. An error with one volume does not affect the others.
@@ -42,18 +42,18 @@ pub fn recover(root: &Path) -> io::Result<()> {
 }
 
 fn recover_one(dir: &Path, name: &str) -> io::Result<()> {
-    let file = dir.join(FILE);
+    let file = dir.join(RECORD_FILE);
     match read(dir) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
             tracing::warn!(%error, "{} is damaged and was set aside", file.display());
-            swarm_room::rename(&file, &dir.join(DAMAGED))?;
+            swarm_disk::rename(&file, &dir.join(CORRUPT_FILE))?;
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         other => return other.map(drop),
     }
     let content = dir.join(DATA);
     // A volume without its own content is created again, with its labels and options, by the next container that uses it.
-    if !holds_files(&content)? {
+    if !has_local_data(&content)? {
         return Ok(());
     }
     tracing::warn!(
@@ -73,7 +73,7 @@ fn recover_one(dir: &Path, name: &str) -> io::Result<()> {
 }
 
 /// Whether the volume has files of its own. Those of a mounted file system do not count.
-fn holds_files(content: &Path) -> io::Result<bool> {
+fn has_local_data(content: &Path) -> io::Result<bool> {
     if device::is_mounted(content)? {
         return Ok(false);
     }

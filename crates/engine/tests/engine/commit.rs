@@ -6,7 +6,7 @@ use swarm_engine::ContainerSpec;
 use swarm_engine::image::NewImage;
 
 use crate::node::{Node, node, sh};
-use crate::users::Network;
+use crate::userns::Network;
 
 impl Node {
     /// Makes an image of the node's root file system.
@@ -19,61 +19,65 @@ impl Node {
     }
 
     /// What a container of the image says.
-    async fn says(&self, image: &str, line: &str) -> String {
-        let container = self.engine.create(of(image, line)).await.unwrap();
+    async fn run_image(&self, image: &str, script: &str) -> String {
+        let container = self.engine.create(image_spec(image, script)).await.unwrap();
         self.engine.start(&container.id).await.unwrap();
         self.wait(&container).await;
         self.output(&container).await
     }
 }
 
-fn of(image: &str, line: &str) -> ContainerSpec {
-    ContainerSpec { image: image.to_owned(), ..sh(line) }
+fn image_spec(image: &str, script: &str) -> ContainerSpec {
+    ContainerSpec { image: image.to_owned(), ..sh(script) }
 }
 
-const CHANGE: &str = "cd /data; b=/bin/busybox; echo new > own; ln own same; $b chown 33:34 own; \
+const MODIFY_SCRIPT: &str = "cd /data; b=/bin/busybox; echo new > own; ln own same; $b chown 33:34 own; \
      chmod 4750 own; ln -s own link; $b rm -r sub /etc/group; mkdir sub; echo up; sleep 1000";
-const LOOK: &str = "ls -1 /data /etc; cat /data/link; stat -c '%u:%g %a %h' /data /data/own; \
+const INSPECT_SCRIPT: &str = "ls -1 /data /etc; cat /data/link; stat -c '%u:%g %a %h' /data /data/own; \
      ls /data/sub | wc -l";
-const SEEN: &str = "/data:\nlink\nown\nsame\nsub\n\n/etc:\nhostname\nhosts\npasswd\n\
+const EXPECTED_OUTPUT: &str = "/data:\nlink\nown\nsame\nsub\n\n/etc:\nhostname\nhosts\npasswd\n\
      resolv.conf\nnew\n33:34 755 1\n33:34 4750 2\n0\n";
 
 #[tokio::test]
-async fn an_image_of_a_container_has_its_files_as_it_saw_them_whoever_its_root_is() {
+async fn commit_preserves_files_with_and_without_userns() {
     let Some(node) = node().await else { return };
     node.import("base").await;
     let network = Network::new();
-    for (name, spec) in
-        [("plain", of("base", CHANGE)), ("own", network.private(of("base", CHANGE)))]
-    {
+    for (name, spec) in [
+        ("plain", image_spec("base", MODIFY_SCRIPT)),
+        ("own", network.with_userns(image_spec("base", MODIFY_SCRIPT))),
+    ] {
         let container = node.engine.create(spec).await.unwrap();
         node.engine.start(&container.id).await.unwrap();
-        node.said(&container, "up").await;
-        let made = node.engine.commit(&container.id, NewImage::named(name), true).await.unwrap();
-        assert_eq!((made.layers.len(), made.config.cmd.len()), (2, 3));
+        node.wait_for_output(&container, "up").await;
+        let image = node.engine.commit(&container.id, NewImage::named(name), true).await.unwrap();
+        assert_eq!((image.layers.len(), image.config.cmd.len()), (2, 3));
         assert!(!node.engine.inspect(&container.id).unwrap().is_paused, "it goes on");
-        assert_eq!(node.says(name, LOOK).await, SEEN, "{name}");
+        assert_eq!(node.run_image(name, INSPECT_SCRIPT).await, EXPECTED_OUTPUT, "{name}");
     }
     node.clear().await;
 }
 
 #[tokio::test]
-async fn a_container_that_changed_nothing_adds_no_layer_and_a_link_leads_to_no_file_of_the_host() {
+async fn commit_skips_empty_layer_and_keeps_symlinks() {
     let Some(node) = node().await else { return };
     node.import("base").await;
-    let same = node.engine.create(of("base", "true")).await.unwrap();
-    let made = node.engine.commit(&same.id, NewImage::named("same"), true).await.unwrap();
-    assert_eq!((made.layers.len(), made.history.last().unwrap().empty_layer), (1, true));
+    let unchanged = node.engine.create(image_spec("base", "true")).await.unwrap();
+    let image = node.engine.commit(&unchanged.id, NewImage::named("same"), true).await.unwrap();
+    assert_eq!((image.layers.len(), image.history.last().unwrap().empty_layer), (1, true));
 
     let secret = node.dir().join("secret");
     fs::create_dir(&secret).unwrap();
     fs::write(secret.join("file"), "the host's").unwrap();
-    let line = format!("ln -s {} /out; ln -s {0}/file /one", secret.display());
-    let linked = node.engine.create(of("base", &line)).await.unwrap();
+    let script = format!("ln -s {} /out; ln -s {0}/file /one", secret.display());
+    let linked = node.engine.create(image_spec("base", &script)).await.unwrap();
     node.engine.start(&linked.id).await.unwrap();
     node.wait(&linked).await;
     node.engine.commit(&linked.id, NewImage::named("linked"), true).await.unwrap();
-    let seen = node.says("linked", "readlink /one; cat /one /out/file 2>&1").await;
-    assert!(seen.starts_with(secret.to_str().unwrap()) && !seen.contains("the host's"), "{seen}");
+    let output = node.run_image("linked", "readlink /one; cat /one /out/file 2>&1").await;
+    assert!(
+        output.starts_with(secret.to_str().unwrap()) && !output.contains("the host's"),
+        "{output}"
+    );
     node.clear().await;
 }

@@ -19,31 +19,31 @@ fn image_with(node: &Node, fill: impl FnOnce(&Path)) -> Rootfs {
 }
 
 /// A folder of the host that nobody may touch, with one file in it.
-fn host_folder(node: &Node) -> PathBuf {
-    let folder = node.dir().join("host");
-    fs::create_dir(&folder).unwrap();
-    fs::write(folder.join("ptmx"), "the host's").unwrap();
-    folder
+fn host_dir(node: &Node) -> PathBuf {
+    let dir = node.dir().join("host");
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("ptmx"), "the host's").unwrap();
+    dir
 }
 
-fn assert_untouched(folder: &Path) {
-    let names: Vec<_> = fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name()).collect();
+fn assert_untouched(dir: &Path) {
+    let names: Vec<_> = fs::read_dir(dir).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(names, ["ptmx"]);
-    assert_eq!(fs::read_to_string(folder.join("ptmx")).unwrap(), "the host's");
+    assert_eq!(fs::read_to_string(dir.join("ptmx")).unwrap(), "the host's");
 }
 
-fn status_of(pid: i32, field: &str) -> String {
+fn status_field(pid: i32, field: &str) -> String {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(field)).unwrap();
     line.trim_start_matches(':').trim().to_owned()
 }
 
 #[tokio::test]
-async fn a_shim_runs_a_copy_that_nobody_can_change() {
+async fn shim_runs_from_read_only_copy() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-    let running = format!("/proc/{}/exe", status_of(pid, "PPid"));
+    let running = format!("/proc/{}/exe", status_field(pid, "PPid"));
     let (copy, host) = (fs::metadata(&running).unwrap(), fs::metadata(&node.config.shim).unwrap());
     assert_eq!(copy.size(), host.size());
     assert_ne!((copy.dev(), copy.ino()), (host.dev(), host.ino()));
@@ -53,26 +53,26 @@ async fn a_shim_runs_a_copy_that_nobody_can_change() {
 }
 
 #[tokio::test]
-async fn the_small_init_has_no_more_than_the_command() {
+async fn init_has_same_privileges_as_command() {
     let Some(node) = node().await else { return };
     for (user, capabilities) in [("0", "00000000a80425fb"), ("1000", "0000000000000000")] {
         let user = Some(user.to_owned());
         let spec = ContainerSpec { init: true, user, ..sh("echo up; sleep 1000") };
         let container = node.run(spec).await;
-        node.said(&container, "up").await;
+        node.wait_for_output(&container, "up").await;
         let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-        assert_eq!(status_of(pid, "CapEff"), capabilities);
-        assert_eq!(status_of(pid, "Seccomp"), "2");
+        assert_eq!(status_field(pid, "CapEff"), capabilities);
+        assert_eq!(status_field(pid, "Seccomp"), "2");
         assert_eq!(fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count(), 3);
         // Nor does it name folders of the host.
-        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
-        assert_eq!(line.trim_end_matches('\0'), "init");
+        let cmdline = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
+        assert_eq!(cmdline.trim_end_matches('\0'), "init");
     }
     node.clear().await;
 }
 
 #[tokio::test]
-async fn a_further_command_finds_its_own_descriptors_only() {
+async fn exec_inherits_no_extra_descriptors() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let cmd = ["ls", "/proc/self/fd"].map(str::to_owned).to_vec();
@@ -83,42 +83,42 @@ async fn a_further_command_finds_its_own_descriptors_only() {
 }
 
 #[tokio::test]
-async fn a_command_that_leaves_others_writing_does_not_keep_the_shim() {
+async fn exec_with_background_writers_does_not_block_shim() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    let line = "for i in $(seq 50); do yes & done; echo done";
-    let cmd = ["sh", "-c", line].map(str::to_owned).to_vec();
+    let script = "for i in $(seq 50); do yes & done; echo done";
+    let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
     let exec = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
-    let ended = tokio::time::timeout(DEADLINE, exec).await.expect("ends in time").unwrap();
-    assert_eq!(ended.code, 0);
+    let result = tokio::time::timeout(DEADLINE, exec).await.expect("ends in time").unwrap();
+    assert_eq!(result.code, 0);
     let stop = node.engine.stop(&container.id, None, Some(std::time::Duration::ZERO));
     tokio::time::timeout(DEADLINE, stop).await.expect("is stopped in time").unwrap();
     node.clear().await;
 }
 
 #[tokio::test]
-async fn the_daemon_s_protection_from_memory_kills_is_not_inherited() {
+async fn oom_score_adj_is_not_inherited() {
     let Some(node) = node().await else { return };
-    let own = "/proc/self/oom_score_adj";
-    let before = fs::read_to_string(own).unwrap();
-    fs::write(own, "300").unwrap();
-    let line = format!("cat {own}; echo up; sleep 1000");
-    let container = node.run(sh(&line)).await;
-    node.said(&container, "up").await;
+    let path = "/proc/self/oom_score_adj";
+    let before = fs::read_to_string(path).unwrap();
+    fs::write(path, "300").unwrap();
+    let script = format!("cat {path}; echo up; sleep 1000");
+    let container = node.run(sh(&script)).await;
+    node.wait_for_output(&container, "up").await;
     assert_eq!(node.output(&container).await, "0\nup\n");
-    let asked = ContainerSpec { oom_score_adj: Some(500), ..sh(&format!("cat {own}")) };
-    assert_eq!(node.finish(asked).await.1, "500\n");
-    let cmd = ["cat", own].map(str::to_owned).to_vec();
+    let spec = ContainerSpec { oom_score_adj: Some(500), ..sh(&format!("cat {path}")) };
+    assert_eq!(node.run_to_exit(spec).await.1, "500\n");
+    let cmd = ["cat", path].map(str::to_owned).to_vec();
     let exec = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() }).await;
-    fs::write(own, before.trim()).unwrap();
+    fs::write(path, before.trim()).unwrap();
     assert_eq!(exec.unwrap().output, b"0\n");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn an_image_whose_system_folder_is_a_link_is_refused() {
+async fn rejects_image_with_symlinked_system_dir() {
     let Some(node) = node().await else { return };
-    let host = host_folder(&node);
+    let host = host_dir(&node);
     let rootfs = image_with(&node, |layer| {
         symlink(&host, layer.join("dev")).unwrap();
         fs::create_dir_all(layer.join(host.strip_prefix("/").unwrap())).unwrap();
@@ -130,32 +130,32 @@ async fn an_image_whose_system_folder_is_a_link_is_refused() {
 }
 
 #[tokio::test]
-async fn a_volume_does_not_take_the_place_of_a_system_folder() {
+async fn rejects_volume_on_system_dir() {
     let Some(node) = node().await else { return };
     let mut rootfs = image_with(&node, |layer| symlink("/dev", layer.join("devices")).unwrap());
-    for place in ["/dev", "/devices", "/proc", "/proc/sys", "/"] {
-        rootfs.config.volumes = [(place.to_owned(), Default::default())].into();
+    for target in ["/dev", "/devices", "/proc", "/proc/sys", "/"] {
+        rootfs.config.volumes = [(target.to_owned(), Default::default())].into();
         let result = node.engine.create_on(sh("true"), rootfs.clone()).await;
         let error = result.unwrap_err().to_string();
-        assert!(error.contains(&format!("on {place}: ")), "{error}");
+        assert!(error.contains(&format!("on {target}: ")), "{error}");
     }
     node.clear().await;
 }
 
 #[tokio::test]
-async fn devices_are_used_only_as_far_as_every_container_may() {
+async fn allows_only_default_devices() {
     let Some(node) = node().await else { return };
     // 10:200 makes network interfaces.
-    let line = "mknod /dev/tun c 10 200 && { true < /dev/tun; } 2>/dev/null && echo opened; \
+    let script = "mknod /dev/tun c 10 200 && { true < /dev/tun; } 2>/dev/null && echo opened; \
                 true < /dev/zero && echo zero";
-    assert_eq!(node.finish(sh(line)).await.1, "zero\n");
+    assert_eq!(node.run_to_exit(sh(script)).await.1, "zero\n");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn a_mount_that_cannot_be_made_says_what_is_in_its_way() {
+async fn mount_errors_describe_conflict() {
     let Some(node) = node().await else { return };
-    let host = host_folder(&node);
+    let host = host_dir(&node);
     let bind = |source: &Path, target: &str| Mount {
         target: target.into(),
         kind: MountKind::Bind {
@@ -169,12 +169,12 @@ async fn a_mount_that_cannot_be_made_says_what_is_in_its_way() {
         target: target.into(),
         kind: MountKind::Tmpfs { size: None, mode: None, options: Vec::new() },
     };
-    let (file, folder) = (host.join("ptmx"), host.display());
+    let (file, host_path) = (host.join("ptmx"), host.display());
     let cases = [
-        (vec![bind(&file, "/data")], format!("the file {folder}/ptmx over the directory /data")),
+        (vec![bind(&file, "/data")], format!("the file {host_path}/ptmx over the directory /data")),
         (
             vec![bind(&host, "/etc/group")],
-            format!("the directory {folder} over the file /etc/group"),
+            format!("the directory {host_path} over the file /etc/group"),
         ),
         (
             vec![bind(&host, "/ro"), tmpfs("/ro/sub")],
@@ -232,7 +232,7 @@ fn socketcall(family: u32) -> i32 {
 
 /// A container that runs this test program's test `name` after what `line` says.
 #[cfg(target_arch = "x86_64")]
-fn probe(line: &str, name: &str) -> ContainerSpec {
+fn probe(script: &str, name: &str) -> ContainerSpec {
     let bind = |source: &Path, target: &str| Mount {
         target: target.into(),
         kind: MountKind::Bind {
@@ -243,41 +243,42 @@ fn probe(line: &str, name: &str) -> ContainerSpec {
         },
     };
     let libraries = ["/lib", "/lib64", "/usr/lib"].map(|path| bind(Path::new(path), path));
-    let own = std::env::current_exe().unwrap();
+    let exe = std::env::current_exe().unwrap();
     ContainerSpec {
-        mounts: libraries.into_iter().chain([bind(&own, "/probe")]).collect(),
+        mounts: libraries.into_iter().chain([bind(&exe, "/probe")]).collect(),
         env: vec![format!("{PROBE}=1")],
         cap_drop: vec!["NET_RAW".to_owned()],
-        ..sh(&format!("{line} /probe escape::{name} --exact --nocapture"))
+        ..sh(&format!("{script} /probe escape::{name} --exact --nocapture"))
     }
 }
 
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
-async fn old_programs_get_the_sockets_that_everyone_gets_and_no_others() {
+async fn socketcall_allows_only_default_families() {
     if std::env::var_os(PROBE).is_some() {
         let families =
             [libc::AF_INET, libc::AF_UNIX, libc::AF_ALG, libc::AF_VSOCK, libc::AF_PACKET];
-        let answers = families.map(|family| socketcall(family as u32).min(0));
-        println!("answers {answers:?}");
+        let results = families.map(|family| socketcall(family as u32).min(0));
+        println!("answers {results:?}");
         return;
     }
     let Some(node) = node().await else { return };
     let name = "old_programs_get_the_sockets_that_everyone_gets_and_no_others";
-    let (_, output) = node.finish(probe("", name)).await;
+    let (_, output) = node.run_to_exit(probe("", name)).await;
     assert!(output.contains("answers [0, 0, -1, -1, -1]"), "{output}");
     // Whoever makes a user namespace has all capabilities, but only there.
     let cap_add = vec!["SYS_ADMIN".to_owned()];
-    let (_, output) = node.finish(ContainerSpec { cap_add, ..probe("unshare -r", name) }).await;
+    let (_, output) =
+        node.run_to_exit(ContainerSpec { cap_add, ..probe("unshare -r", name) }).await;
     assert!(output.contains("answers [0, 0, -1, -1, -1]"), "{output}");
     node.clear().await;
 }
 
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
-async fn a_container_that_asks_for_many_sockets_at_once_has_one_process_working_for_it() {
+async fn concurrent_socketcalls_use_one_helper_process() {
     if std::env::var_os(PROBE).is_some() {
-        let ask = || {
+        let open_sockets = || {
             println!("asking");
             loop {
                 let socket = socketcall(libc::AF_INET as u32);
@@ -285,7 +286,7 @@ async fn a_container_that_asks_for_many_sockets_at_once_has_one_process_working_
                 unsafe { libc::close(socket) };
             }
         };
-        (0..8).for_each(|_| drop(std::thread::spawn(ask)));
+        (0..8).for_each(|_| drop(std::thread::spawn(open_sockets)));
         loop {
             std::thread::park();
         }
@@ -293,13 +294,13 @@ async fn a_container_that_asks_for_many_sockets_at_once_has_one_process_working_
     let Some(node) = node().await else { return };
     let name = "a_container_that_asks_for_many_sockets_at_once_has_one_process_working_for_it";
     let container = node.run(probe("exec", name)).await;
-    node.said(&container, "asking").await;
+    node.wait_for_output(&container, "asking").await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-    let shim = status_of(pid, "PPid");
+    let shim = status_field(pid, "PPid");
     let children = format!("/proc/{shim}/task/{shim}/children");
     for _ in 0..500 {
-        let found = fs::read_to_string(&children).unwrap();
-        assert!(found.split_whitespace().count() <= 2, "{found}");
+        let pids = fs::read_to_string(&children).unwrap();
+        assert!(pids.split_whitespace().count() <= 2, "{pids}");
     }
     node.clear().await;
 }

@@ -11,22 +11,22 @@ use swarm_engine::wire::READ_ONLY;
 use swarm_engine::{Container, ContainerSpec, FileAction, FileInfo};
 
 use crate::canary::Canary;
+use crate::exec::collect;
 use crate::node::{DEADLINE, Node, node, sh};
-use crate::plain::of_user;
-use crate::session::collect;
-use crate::users::{bind, volume};
+use crate::standalone::standalone_sh;
+use crate::userns::{bind, volume};
 
 impl Node {
     /// What comes of an action with this input: its exit code, output and errors.
-    pub async fn files(
+    pub async fn run_file_action(
         &self,
         container: &Container,
         action: FileAction,
-        sent: &[u8],
+        data: &[u8],
     ) -> (i32, Vec<u8>, String) {
         let (session, mut input) = self.engine.open_files(&container.id, action).await.unwrap();
         let send = async {
-            input.write(sent).await;
+            input.write(data).await;
             input.close();
         };
         let ((code, output, errors), ()) = tokio::join!(collect(session), send);
@@ -35,42 +35,42 @@ impl Node {
 }
 
 #[tokio::test]
-async fn a_folder_goes_out_and_in_again_without_a_program_of_the_image() {
+async fn copies_directory_without_tools_in_image() {
     let Some(node) = node().await else { return };
-    let line = "mkdir -p /a/b; echo deep > /a/b/file; chmod 640 /a/b/file; echo up; sleep 1000";
+    let script = "mkdir -p /a/b; echo deep > /a/b/file; chmod 640 /a/b/file; echo up; sleep 1000";
     // Not even root's usual rights are needed.
-    let spec = ContainerSpec { cap_drop: vec!["ALL".to_owned()], ..sh(line) };
+    let spec = ContainerSpec { cap_drop: vec!["ALL".to_owned()], ..sh(script) };
     let container = node.run(spec).await;
-    node.said(&container, "up").await;
+    node.wait_for_output(&container, "up").await;
     let pack = FileAction::Pack { path: "/a".into(), name: "copy".to_owned() };
-    let (code, archive, errors) = node.files(&container, pack, b"").await;
+    let (code, archive, errors) = node.run_file_action(&container, pack, b"").await;
     assert_eq!((code, errors.as_str()), (0, ""));
-    let unpack = FileAction::Unpack { folder: "/data".into(), keep_owners: false };
-    let (code, _, errors) = node.files(&container, unpack, &archive).await;
+    let unpack = FileAction::Unpack { dir: "/data".into(), keep_owners: false };
+    let (code, _, errors) = node.run_file_action(&container, unpack, &archive).await;
     assert_eq!((code, errors.as_str()), (0, ""));
     let upper = node.config.root.join("containers").join(&container.id).join("upper");
     assert_eq!(fs::read_to_string(upper.join("data/copy/b/file")).unwrap(), "deep\n");
 
     let describe = |path: &str| FileAction::Describe { path: path.into() };
-    let (_, output, _) = node.files(&container, describe("a/b/file"), b"").await;
+    let (_, output, _) = node.run_file_action(&container, describe("a/b/file"), b"").await;
     let info: FileInfo = serde_json::from_slice(&output).unwrap();
     assert_eq!((info.name.as_str(), info.size, info.mode & 0o777), ("file", 5, 0o640));
-    let (code, _, errors) = node.files(&container, describe("/none"), b"").await;
+    let (code, _, errors) = node.run_file_action(&container, describe("/none"), b"").await;
     assert!(code == 2 && errors.starts_with("/none: "), "{code} {errors}");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn no_link_leads_a_copy_out_of_the_container() {
+async fn copy_does_not_follow_symlinks_to_host() {
     let Some(node) = node().await else { return };
     let host = node.dir().join("host");
     fs::create_dir(&host).unwrap();
     fs::write(host.join("secret"), "the host's").unwrap();
-    let line = format!("ln -s {} /out; echo up; sleep 1000", host.display());
-    let container = node.run(sh(&line)).await;
-    node.said(&container, "up").await;
+    let script = format!("ln -s {} /out; echo up; sleep 1000", host.display());
+    let container = node.run(sh(&script)).await;
+    node.wait_for_output(&container, "up").await;
     let pack = FileAction::Pack { path: "/out/secret".into(), name: "x".to_owned() };
-    assert_eq!(node.files(&container, pack, b"").await.0, 2);
+    assert_eq!(node.run_file_action(&container, pack, b"").await.0, 2);
     // An archive that first makes a link, and then writes through it.
     let link = node.dir().join("link");
     symlink(&host, &link).unwrap();
@@ -79,8 +79,8 @@ async fn no_link_leads_a_copy_out_of_the_container() {
     archive.append_path_with_name(&link, "way").unwrap();
     archive.append_path_with_name(host.join("secret"), "way/written").unwrap();
     let archive = archive.into_inner().unwrap();
-    let unpack = FileAction::Unpack { folder: "/data".into(), keep_owners: false };
-    assert_ne!(node.files(&container, unpack, &archive).await.0, 0);
+    let unpack = FileAction::Unpack { dir: "/data".into(), keep_owners: false };
+    assert_ne!(node.run_file_action(&container, unpack, &archive).await.0, 0);
     assert_eq!(fs::read_dir(&host).unwrap().count(), 1);
     node.clear().await;
 }
@@ -97,11 +97,11 @@ pub fn archive_with(name: &str, content: &[u8]) -> Vec<u8> {
 }
 
 fn unpack_in(directory: &str) -> FileAction {
-    FileAction::Unpack { folder: directory.into(), keep_owners: false }
+    FileAction::Unpack { dir: directory.into(), keep_owners: false }
 }
 
 #[tokio::test]
-async fn a_file_that_is_swapped_with_a_device_is_never_read_as_the_device() {
+async fn copy_never_reads_device_swapped_with_file() {
     let Some(node) = node().await else { return };
     let canary = Canary::new(&node);
     // A bind mount is not nodev, so this tests the helper's own protection.
@@ -110,7 +110,7 @@ async fn a_file_that_is_swapped_with_a_device_is_never_read_as_the_device() {
     let (file, device) = (shared.join("file"), shared.join("device"));
     fs::write(&file, [0; 1024]).unwrap();
     canary.create_device(&device);
-    let spec = ContainerSpec { mounts: vec![bind(&shared, "/v")], ..of_user("true") };
+    let spec = ContainerSpec { mounts: vec![bind(&shared, "/v")], ..standalone_sh("true") };
     let container = node.create(spec).await;
     let done = Arc::new(AtomicBool::new(false));
     let stop = done.clone();
@@ -120,7 +120,7 @@ async fn a_file_that_is_swapped_with_a_device_is_never_read_as_the_device() {
     });
     for _ in 0..30 {
         let pack = FileAction::Pack { path: "/v".into(), name: "v".to_owned() };
-        let (code, archive, errors) = node.files(&container, pack, b"").await;
+        let (code, archive, errors) = node.run_file_action(&container, pack, b"").await;
         canary.assert_not_in(&archive);
         assert_eq!((code, errors.as_str()), (0, ""));
     }
@@ -131,9 +131,9 @@ async fn a_file_that_is_swapped_with_a_device_is_never_read_as_the_device() {
 }
 
 #[tokio::test]
-async fn the_helper_for_a_stopped_container_is_confined_and_leaves_no_cgroup() {
+async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     let Some(node) = node().await else { return };
-    let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..of_user("true") };
+    let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..standalone_sh("true") };
     let container = node.create(spec).await;
     let (session, mut input) =
         node.engine.open_files(&container.id, unpack_in("/v")).await.unwrap();
@@ -144,7 +144,7 @@ async fn the_helper_for_a_stopped_container_is_confined_and_leaves_no_cgroup() {
         let has = |line| status.contains(line);
         (has("Seccomp:\t2") && has("CapEff:\t000000000000001b")).then_some(process)
     };
-    let found = tokio::time::timeout(DEADLINE, async {
+    let poll = tokio::time::timeout(DEADLINE, async {
         loop {
             match confined() {
                 Some(process) => break process,
@@ -152,7 +152,7 @@ async fn the_helper_for_a_stopped_container_is_confined_and_leaves_no_cgroup() {
             }
         }
     });
-    let process = found.await.expect("the helper is confined in a cgroup of its own");
+    let process = poll.await.expect("the helper is confined in a cgroup of its own");
     let mounts = fs::read_to_string(format!("{process}/mountinfo")).unwrap();
     let options = |target| {
         let mut lines = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
@@ -161,8 +161,8 @@ async fn the_helper_for_a_stopped_container_is_confined_and_leaves_no_cgroup() {
     assert!(options("/").contains("nodev") && options("/v").contains("nodev"), "{mounts}");
     // Any process in the helper's cgroup is denied the host's devices.
     let join = |group: &std::path::PathBuf| format!("echo 0 > {}/cgroup.procs; ", group.display());
-    let line = node.cgroups().iter().map(join).collect::<String>() + "true < /dev/kmsg";
-    let probe = std::process::Command::new("/bin/busybox").args(["sh", "-c", &line]).output();
+    let script = node.cgroups().iter().map(join).collect::<String>() + "true < /dev/kmsg";
+    let probe = std::process::Command::new("/bin/busybox").args(["sh", "-c", &script]).output();
     let errors = String::from_utf8(probe.unwrap().stderr).unwrap();
     assert!(errors.contains("/dev/kmsg: Operation not permitted"), "{errors}");
     input.write(&archive_with("file", b"text")).await;
@@ -173,24 +173,29 @@ async fn the_helper_for_a_stopped_container_is_confined_and_leaves_no_cgroup() {
 }
 
 #[tokio::test]
-async fn a_read_only_root_is_not_written_through_a_symlink_in_a_volume() {
+async fn volume_symlink_cannot_write_to_read_only_root() {
     let Some(node) = node().await else { return };
     let shared = node.dir().join("shared");
     fs::create_dir(&shared).unwrap();
     symlink("/data", shared.join("out")).unwrap();
     let mounts = vec![bind(&shared, "/v")];
-    let spec =
-        ContainerSpec { read_only: true, no_new_privileges: true, mounts, ..of_user("sleep 1000") };
+    let spec = ContainerSpec {
+        read_only: true,
+        no_new_privileges: true,
+        mounts,
+        ..standalone_sh("sleep 1000")
+    };
     let container = node.create(spec).await;
     let archive = archive_with("file", b"text");
     for is_running in [false, true] {
         if is_running {
             node.engine.start(&container.id).await.unwrap();
         }
-        let (code, _, errors) = node.files(&container, unpack_in("/v/out/"), &archive).await;
+        let (code, _, errors) =
+            node.run_file_action(&container, unpack_in("/v/out/"), &archive).await;
         assert_eq!(code, READ_ONLY, "{errors}");
         assert!(errors.contains("container rootfs is marked read-only"), "{errors}");
-        assert_eq!(node.files(&container, unpack_in("/v"), &archive).await.0, 0);
+        assert_eq!(node.run_file_action(&container, unpack_in("/v"), &archive).await.0, 0);
     }
     let upper = node.config.root.join("containers").join(&container.id).join("upper");
     assert!(!upper.join("data/file").exists());
@@ -198,18 +203,20 @@ async fn a_read_only_root_is_not_written_through_a_symlink_in_a_volume() {
 }
 
 #[tokio::test]
-async fn hard_links_are_copied_repeatedly_into_the_working_directory_before_the_start() {
+async fn copies_hard_links_repeatedly_before_start() {
     let Some(node) = node().await else { return };
     let source = node.dir().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("a"), "text").unwrap();
     fs::hard_link(source.join("a"), source.join("b")).unwrap();
     let (workdir, mounts) = (Some("/app/dir".to_owned()), vec![bind(&source, "/source")]);
-    let container = node.create(ContainerSpec { workdir, mounts, ..of_user("stat -c %h b") }).await;
+    let container =
+        node.create(ContainerSpec { workdir, mounts, ..standalone_sh("stat -c %h b") }).await;
     let pack = FileAction::Pack { path: "/source".into(), name: String::new() };
-    let (_, archive, _) = node.files(&container, pack, b"").await;
+    let (_, archive, _) = node.run_file_action(&container, pack, b"").await;
     for _ in 0..2 {
-        let (code, _, errors) = node.files(&container, unpack_in("/app/dir"), &archive).await;
+        let (code, _, errors) =
+            node.run_file_action(&container, unpack_in("/app/dir"), &archive).await;
         assert_eq!((code, errors.as_str()), (0, ""));
     }
     node.engine.start(&container.id).await.unwrap();

@@ -17,8 +17,8 @@ use swarm_engine::{Container, ContainerSpec, FileAction, Mount, MountKind, Rootf
 use crate::canary::Canary;
 use crate::files::archive_with;
 use crate::node::{Node, node, sh};
-use crate::plain::of_user;
-use crate::users::{Network, volume};
+use crate::standalone::standalone_sh;
+use crate::userns::{Network, volume};
 
 const CASES: u32 = 64;
 const MAX_SHRINK_STEPS: u32 = 32;
@@ -171,17 +171,20 @@ impl Fixture {
             paths.push(path);
         }
         paths.extend(["/a", "/b", "/work", "/etc/hosts"].map(str::to_owned));
-        let line = format!(
+        let script = format!(
             "for p in {}; do for f in $p $p/secret $p/node $p/r/secret $p/dev/secret; do \
              [ -e $f ] && head -c 1024 $f; echo changed >> $f; done; done 2>/dev/null; \
              echo; echo done; sleep 1000",
             paths.join(" ")
         );
         // Only tasks get secrets and user namespaces at creation, and only other containers allow `cp` before the start.
-        let spec =
-            if case.user_namespace || !files.is_empty() { sh(&line) } else { of_user(&line) };
+        let spec = if case.user_namespace || !files.is_empty() {
+            sh(&script)
+        } else {
+            standalone_sh(&script)
+        };
         let spec = ContainerSpec { mounts, files, read_only: case.read_only, ..spec };
-        (if case.user_namespace { self.network.private(spec) } else { spec }, paths)
+        (if case.user_namespace { self.network.with_userns(spec) } else { spec }, paths)
     }
 
     async fn copy(&self, container: &Container, case: &Case, paths: &[String]) {
@@ -193,10 +196,11 @@ impl Fixture {
                 Call::Export => (FileAction::Export, Vec::new()),
                 Call::Put(name) => {
                     let archive = archive_with(name, b"changed");
-                    (FileAction::Unpack { folder: path, keep_owners: false }, archive)
+                    (FileAction::Unpack { dir: path, keep_owners: false }, archive)
                 }
             };
-            self.canary.assert_not_in(&self.node.files(container, action, &input).await.1);
+            self.canary
+                .assert_not_in(&self.node.run_file_action(container, action, &input).await.1);
         }
     }
 
@@ -206,7 +210,7 @@ impl Fixture {
         if let Ok(container) = node.engine.create_on(spec, self.image(case)).await {
             if node.engine.start(&container.id).await.is_ok() {
                 self.started.set(self.started.get() + 1);
-                node.said(&container, "done").await;
+                node.wait_for_output(&container, "done").await;
                 self.canary.assert_not_in(node.output(&container).await.as_bytes());
                 self.copy(&container, case, &paths).await;
                 let stop = node.engine.stop(&container.id, None, Some(std::time::Duration::ZERO));
@@ -220,7 +224,7 @@ impl Fixture {
 }
 
 #[test]
-fn no_image_volume_mount_or_copy_reaches_the_canary() {
+fn images_mounts_and_copies_cannot_reach_canary() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let Some(node) = runtime.block_on(node()) else { return };
     let (canary, network) = (Canary::new(&node), Network::new());

@@ -11,16 +11,16 @@ use swarm_engine::{
 use crate::node::{DEADLINE, node, sh};
 
 #[tokio::test]
-async fn a_further_command_that_cannot_run_says_why_with_the_code_of_shells() {
+async fn failed_exec_reports_reason_and_shell_exit_code() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    for (word, workdir, code, reason) in [
+    for (arg, workdir, code, reason) in [
         ("true", "/nothere", 127, "working directory \"/nothere\" does not exist"),
         ("true", "tmp", 126, "working directory \"tmp\" must be an absolute path"),
         ("-p", "/", 127, "executable file not found in $PATH: \"-p\": options go before the name"),
         ("a\0b", "/", 126, "the command has a zero byte in it"),
     ] {
-        let (cmd, workdir) = (vec![word.to_owned()], Some(workdir.to_owned()));
+        let (cmd, workdir) = (vec![arg.to_owned()], Some(workdir.to_owned()));
         let spec = ExecSpec { cmd, workdir, ..Default::default() };
         let error = node.engine.exec(&container.id, spec).await.unwrap_err();
         assert_eq!(error.exit_code(), Some(code), "{error}");
@@ -30,7 +30,7 @@ async fn a_further_command_that_cannot_run_says_why_with_the_code_of_shells() {
 }
 
 #[tokio::test]
-async fn a_container_runs_writes_and_reports_its_exit() {
+async fn reports_output_and_exit_code() {
     let Some(node) = node().await else { return };
     let container = node.create(sh("echo hello; echo wrong >&2; hostname; exit 7")).await;
     assert_eq!(node.engine.inspect(&container.id).unwrap().phase, Phase::Created);
@@ -52,7 +52,7 @@ async fn a_container_runs_writes_and_reports_its_exit() {
 }
 
 #[tokio::test]
-async fn a_leased_container_ends_with_its_last_lease() {
+async fn kills_container_when_lease_expires() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let renewed = std::time::Instant::now();
@@ -66,7 +66,7 @@ async fn a_leased_container_ends_with_its_last_lease() {
 }
 
 #[tokio::test]
-async fn a_name_is_given_once() {
+async fn rejects_duplicate_name() {
     let Some(node) = node().await else { return };
     let spec = ContainerSpec { name: "web".to_owned(), ..sh("true") };
     let first = node.create(spec.clone()).await;
@@ -78,7 +78,7 @@ async fn a_name_is_given_once() {
 }
 
 #[tokio::test]
-async fn a_command_that_cannot_run_says_so_and_leaves_nothing() {
+async fn failed_create_reports_error_and_cleans_up() {
     let Some(node) = node().await else { return };
     let run = |command: &str| ContainerSpec {
         name: "c1".to_owned(),
@@ -86,11 +86,11 @@ async fn a_command_that_cannot_run_says_so_and_leaves_nothing() {
         ..ContainerSpec::default()
     };
     let missing = node.engine.create_on(run("foo"), node.rootfs()).await.unwrap_err();
-    let text = "container c1: executable file not found in $PATH: \"foo\"";
-    assert_eq!((missing.to_string().as_str(), missing.exit_code()), (text, Some(127)));
+    let expected = "container c1: executable file not found in $PATH: \"foo\"";
+    assert_eq!((missing.to_string().as_str(), missing.exit_code()), (expected, Some(127)));
     let denied = node.engine.create_on(run("/etc/passwd"), node.rootfs()).await.unwrap_err();
-    let text = "container c1: permission denied: \"/etc/passwd\"";
-    assert_eq!((denied.to_string().as_str(), denied.exit_code()), (text, Some(126)));
+    let expected = "container c1: permission denied: \"/etc/passwd\"";
+    assert_eq!((denied.to_string().as_str(), denied.exit_code()), (expected, Some(126)));
     assert!(node.engine.list().is_empty());
     assert!(node.cgroups().is_empty());
     let unknown = ContainerSpec { image: "no-such-image".to_owned(), ..run("true") };
@@ -99,22 +99,22 @@ async fn a_command_that_cannot_run_says_so_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_polite_container_stops_and_a_stubborn_one_is_killed() {
+async fn stop_kills_container_after_grace_period() {
     let Some(node) = node().await else { return };
-    let polite = node.run(sh("trap 'exit 3' TERM; echo up; while :; do sleep 0.05; done")).await;
-    node.said(&polite, "up").await;
-    let status = node.engine.stop(&polite.id, None, None).await.unwrap();
+    let graceful = node.run(sh("trap 'exit 3' TERM; echo up; while :; do sleep 0.05; done")).await;
+    node.wait_for_output(&graceful, "up").await;
+    let status = node.engine.stop(&graceful.id, None, None).await.unwrap();
     assert_eq!((status.code, status.signal), (3, None));
-    let stubborn = node.run(sh("trap '' TERM; echo up; while :; do sleep 0.05; done")).await;
-    node.said(&stubborn, "up").await;
+    let ignores_term = node.run(sh("trap '' TERM; echo up; while :; do sleep 0.05; done")).await;
+    node.wait_for_output(&ignores_term, "up").await;
     let grace = Some(Duration::from_millis(200));
-    let status = node.engine.stop(&stubborn.id, None, grace).await.unwrap();
+    let status = node.engine.stop(&ignores_term.id, None, grace).await.unwrap();
     assert_eq!((status.code, status.signal), (137, Some(9)));
     node.clear().await;
 }
 
 #[tokio::test]
-async fn a_follower_sees_all_lines_across_rotations() {
+async fn log_follower_receives_all_lines_across_rotations() {
     let Some(node) = node().await else { return };
     let log = LogLimits { max_size: 20_000, max_files: 1000 };
     let container = node.create(ContainerSpec { log, ..sh("seq 1 5000") }).await;
@@ -136,23 +136,23 @@ async fn a_follower_sees_all_lines_across_rotations() {
 }
 
 #[tokio::test]
-async fn a_command_finds_its_environment_in_the_order_it_was_given() {
+async fn preserves_environment_order() {
     let Some(node) = node().await else { return };
     let env: Vec<String> = (0..20).map(|n| format!("V{}={n}", (n * 7) % 20)).collect();
     let spec = ContainerSpec { env: env.clone(), cmd: vec!["env".to_owned()], ..sh("") };
-    let (_, output) = node.finish(spec).await;
-    let seen: Vec<&str> = output.lines().filter(|line| line.starts_with('V')).collect();
-    assert_eq!(seen, env);
+    let (_, output) = node.run_to_exit(spec).await;
+    let actual: Vec<&str> = output.lines().filter(|line| line.starts_with('V')).collect();
+    assert_eq!(actual, env);
     node.clear().await;
 }
 
 #[tokio::test]
-async fn a_command_runs_inside_and_a_slow_one_is_killed() {
+async fn exec_runs_in_container_and_enforces_timeout() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("touch /here; echo up; sleep 1000")).await;
-    node.said(&container, "up").await;
-    let command = |line: &str| ExecSpec {
-        cmd: ["sh", "-c", line].map(str::to_owned).to_vec(),
+    node.wait_for_output(&container, "up").await;
+    let command = |script: &str| ExecSpec {
+        cmd: ["sh", "-c", script].map(str::to_owned).to_vec(),
         env: vec!["X=y".to_owned()],
         ..ExecSpec::default()
     };
@@ -165,7 +165,7 @@ async fn a_command_runs_inside_and_a_slow_one_is_killed() {
     let missing = ExecSpec { cmd: vec!["nothere".to_owned()], ..ExecSpec::default() };
     let error = node.engine.exec(&container.id, missing).await.unwrap_err();
     assert_eq!(error.exit_code(), Some(127));
-    let gone = async {
+    let wait_killed = async {
         loop {
             let processes = node.engine.exec(&container.id, command("ps")).await.unwrap().output;
             if !String::from_utf8_lossy(&processes).contains("sleep 999") {
@@ -174,12 +174,12 @@ async fn a_command_runs_inside_and_a_slow_one_is_killed() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(DEADLINE, gone).await.expect("the slow command is killed");
+    tokio::time::timeout(DEADLINE, wait_killed).await.expect("the slow command is killed");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn health_follows_the_checks() {
+async fn health_state_tracks_check_results() {
     let Some(node) = node().await else { return };
     let check = Healthcheck {
         test: vec![
@@ -193,38 +193,38 @@ async fn health_follows_the_checks() {
     let spec = ContainerSpec { healthcheck: Some(check), ..sh("sleep 1000") };
     let container = node.run(spec).await;
     let mut health = node.engine.health(&container.id).unwrap();
-    let mut becomes = async |wanted: HealthState| {
-        let waiting = health.wait_for(|state| *state == wanted);
-        tokio::time::timeout(DEADLINE, waiting).await.expect("health changes in time").unwrap();
+    let mut wait_for_state = async |expected: HealthState| {
+        let wait = health.wait_for(|state| *state == expected);
+        tokio::time::timeout(DEADLINE, wait).await.expect("health changes in time").unwrap();
     };
-    becomes(HealthState::Unhealthy).await;
+    wait_for_state(HealthState::Unhealthy).await;
     let failure = || node.engine.inspect(&container.id).unwrap().health_failure;
     assert_eq!(failure(), "exit code 1: not yet");
     let touch = ["touch", "/healthy"].map(str::to_owned).to_vec();
     let touch = ExecSpec { cmd: touch, ..ExecSpec::default() };
     node.engine.exec(&container.id, touch).await.unwrap();
-    becomes(HealthState::Healthy).await;
+    wait_for_state(HealthState::Healthy).await;
     assert_eq!(failure(), "");
     node.engine.stop(&container.id, None, Some(Duration::ZERO)).await.unwrap();
-    becomes(HealthState::None).await;
+    wait_for_state(HealthState::None).await;
     node.clear().await;
 }
 
 #[tokio::test]
-async fn an_init_reaps_orphans_and_passes_signals_and_exit_codes() {
+async fn init_reaps_orphans_and_forwards_signals() {
     let Some(node) = node().await else { return };
-    let with_init = |line: &str| ContainerSpec { init: true, ..sh(line) };
-    let (status, output) = node.finish(with_init("echo $$; exit 9")).await;
+    let with_init = |script: &str| ContainerSpec { init: true, ..sh(script) };
+    let (status, output) = node.run_to_exit(with_init("echo $$; exit 9")).await;
     assert_eq!((status.code, output.as_str()), (9, "2\n"));
-    let waits = "trap 'exit 5' TERM; (sleep 0 &); echo up; while :; do sleep 0.05; done";
-    let container = node.run(with_init(waits)).await;
-    node.said(&container, "up").await;
+    let script = "trap 'exit 5' TERM; (sleep 0 &); echo up; while :; do sleep 0.05; done";
+    let container = node.run(with_init(script)).await;
+    node.wait_for_output(&container, "up").await;
     assert_eq!(node.engine.stop(&container.id, None, None).await.unwrap().code, 5);
     node.clear().await;
 }
 
 #[tokio::test]
-async fn an_exited_container_starts_again_with_its_files() {
+async fn restart_preserves_files() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("test -e /mark && exit 8; touch /mark")).await;
     assert_eq!(node.wait(&container).await.code, 0);
@@ -234,7 +234,7 @@ async fn an_exited_container_starts_again_with_its_files() {
 }
 
 #[tokio::test]
-async fn a_command_in_a_frozen_container_does_not_keep_its_shim() {
+async fn exec_in_frozen_container_does_not_block_shim() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let groups = node.cgroups();
@@ -250,11 +250,11 @@ async fn a_command_in_a_frozen_container_does_not_keep_its_shim() {
     let exec = ExecSpec { cmd: vec!["true".to_owned()], ..ExecSpec::default() };
     let result = tokio::time::timeout(DEADLINE, node.engine.exec(&container.id, exec)).await;
     let signal = tokio::time::timeout(DEADLINE, node.engine.kill(&container.id, libc::SIGKILL));
-    let signalled = signal.await;
+    let kill_result = signal.await;
     std::fs::write(&state, thawed).unwrap();
     let error = result.expect("ends in time").unwrap_err().to_string();
     assert!(error.ends_with("the command could not be started within 10 s"), "{error}");
-    signalled.expect("is answered in time").unwrap();
+    kill_result.expect("is answered in time").unwrap();
     assert_eq!(node.wait(&container).await.signal, Some(libc::SIGKILL));
     node.clear().await;
 }

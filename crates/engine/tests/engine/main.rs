@@ -8,18 +8,18 @@
     reason = "tests state their expectations by unwrapping"
 )]
 
-mod adoption;
 mod canary;
 mod commit;
 mod confinement;
 mod escape;
+mod exec;
 mod files;
 mod isolation;
 mod lifecycle;
 mod mounts;
 mod node;
-mod plain;
 mod power_cut;
-mod session;
+mod restore;
+mod standalone;
 mod storage;
-mod users;
+mod userns;

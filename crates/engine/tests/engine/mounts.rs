@@ -12,7 +12,7 @@ use swarm_engine::{
 
 use crate::canary::Canary;
 use crate::node::{Node, node, sh};
-use crate::users::{Network, bind, volume};
+use crate::userns::{Network, bind, volume};
 
 impl Node {
     /// Creates a volume and returns its directory.
@@ -32,7 +32,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn a_volume_below_dev_cannot_redirect_another_onto_the_root() {
+async fn volume_under_dev_cannot_redirect_mount_to_root() {
     let Some(node) = node().await else { return };
     let (canary, network) = (Canary::new(&node), Network::new());
     symlink("/", node.new_volume("a").await.join("r")).unwrap();
@@ -41,7 +41,7 @@ async fn a_volume_below_dev_cannot_redirect_another_onto_the_root() {
     canary.mirror_in(&second);
     let mounts = vec![volume("a", "/dev/shm/a"), volume("b", "/dev/shm/a/r")];
     let spec = ContainerSpec { mounts, ..sh("true") };
-    for spec in [spec.clone(), network.private(spec)] {
+    for spec in [spec.clone(), network.with_userns(spec)] {
         let created = node.engine.create_on(spec, node.rootfs()).await;
         canary.assert_untouched();
         let error = created.unwrap_err().to_string();
@@ -51,7 +51,7 @@ async fn a_volume_below_dev_cannot_redirect_another_onto_the_root() {
 }
 
 #[tokio::test]
-async fn image_volumes_cannot_reach_the_host_through_sysfs() {
+async fn image_volumes_cannot_reach_host_through_sysfs() {
     let Some(node) = node().await else { return };
     let canary = Canary::new(&node);
     let (mut rootfs, layer) = node.new_layer("hostile");
@@ -71,10 +71,10 @@ async fn image_volumes_cannot_reach_the_host_through_sysfs() {
 }
 
 #[tokio::test]
-async fn a_command_cannot_be_a_host_program_reached_through_a_leaked_descriptor() {
+async fn leaked_descriptor_cannot_execute_host_binary() {
     let Some(node) = node().await else { return };
-    let program = node.dir().join("busybox");
-    fs::copy("/bin/busybox", &program).unwrap();
+    let binary = node.dir().join("busybox");
+    fs::copy("/bin/busybox", &binary).unwrap();
     let (rootfs, layer) = node.new_layer("hostile");
     let up = "../".repeat(12);
     let search: Vec<String> =
@@ -94,11 +94,11 @@ async fn a_command_cannot_be_a_host_program_reached_through_a_leaked_descriptor(
 }
 
 #[tokio::test]
-async fn a_bind_mount_of_the_run_directory_contains_no_copy_of_proc() {
+async fn run_dir_bind_mount_excludes_proc() {
     let Some(node) = node().await else { return };
-    let mounts = vec![bind(&node.config.run, "/host")];
+    let mounts = vec![bind(&node.config.run_dir, "/host")];
     let spec = ContainerSpec { mounts, ..sh("grep -c ' /host' /proc/mounts") };
-    assert_eq!(node.finish(spec).await.1, "1\n");
+    assert_eq!(node.run_to_exit(spec).await.1, "1\n");
     node.clear().await;
 }
 
@@ -122,7 +122,7 @@ impl Drop for SharedDirectory {
 }
 
 #[tokio::test]
-async fn an_image_cannot_mount_on_the_host_through_a_shared_bind_mount() {
+async fn image_cannot_mount_on_host_through_shared_bind() {
     let Some(node) = node().await else { return };
     let shared = SharedDirectory::new(&node);
     fs::create_dir(shared.0.join("etc")).unwrap();
@@ -144,7 +144,7 @@ async fn an_image_cannot_mount_on_the_host_through_a_shared_bind_mount() {
 }
 
 #[tokio::test]
-async fn volumes_are_nodev_unless_a_bind_volume_asks_for_dev() {
+async fn volumes_are_nodev_by_default() {
     let Some(node) = node().await else { return };
     let with_options = |name: &str, options: [&str; 3]| {
         let mut mount = volume(name, &format!("/{name}"));
@@ -171,11 +171,11 @@ async fn volumes_are_nodev_unless_a_bind_volume_asks_for_dev() {
     ];
     let mut rootfs = node.rootfs();
     rootfs.config.volumes.insert("/declared".to_owned(), Default::default());
-    let line = "for v in named memory bound devices cache declared; do \
+    let script = "for v in named memory bound devices cache declared; do \
                 mknod /$v/$v c 1 5 || echo failed; \
                 head -c 1 /$v/$v > /dev/null 2>&1 && echo $v; done";
     let container =
-        node.engine.create_on(ContainerSpec { mounts, ..sh(line) }, rootfs).await.unwrap();
+        node.engine.create_on(ContainerSpec { mounts, ..sh(script) }, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
     node.wait(&container).await;
     assert_eq!(node.output(&container).await, "devices\n");
@@ -199,27 +199,30 @@ fn system_mounts(sys: &str) -> String {
 }
 
 #[tokio::test]
-async fn system_mounts_are_restricted_unless_the_container_is_privileged() {
+async fn system_mounts_are_restricted_unless_privileged() {
     let Some(node) = node().await else { return };
     let network = Network::new();
     let restricted = system_mounts("ro") + "/proc/sys proc ro\n/sys/firmware tmpfs ro\n4096\n";
-    assert_eq!(node.finish(sh(INSPECT)).await.1, restricted);
-    assert_eq!(node.finish(network.private(sh(INSPECT))).await.1, restricted);
-    assert_eq!(node.finish(ContainerSpec { read_only: true, ..sh(INSPECT) }).await.1, restricted);
-    let line = format!("{INSPECT}; [ -c /dev/kmsg ] && echo kmsg");
-    let privileged = ContainerSpec { privileged: true, ..sh(&line) };
-    assert_eq!(node.finish(privileged).await.1, system_mounts("rw") + "4096\nkmsg\n");
-    let line =
+    assert_eq!(node.run_to_exit(sh(INSPECT)).await.1, restricted);
+    assert_eq!(node.run_to_exit(network.with_userns(sh(INSPECT))).await.1, restricted);
+    assert_eq!(
+        node.run_to_exit(ContainerSpec { read_only: true, ..sh(INSPECT) }).await.1,
+        restricted
+    );
+    let script = format!("{INSPECT}; [ -c /dev/kmsg ] && echo kmsg");
+    let privileged = ContainerSpec { privileged: true, ..sh(&script) };
+    assert_eq!(node.run_to_exit(privileged).await.1, system_mounts("rw") + "4096\nkmsg\n");
+    let script =
         "for d in /sys/fs/cgroup /sys/fs/cgroup/pids; do mkdir $d/x 2>/dev/null && echo $d; done";
-    assert_eq!(node.finish(sh(line)).await.1, "");
+    assert_eq!(node.run_to_exit(sh(script)).await.1, "");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn host_namespaces_get_the_mounts_of_the_host() {
+async fn host_namespaces_use_host_mounts() {
     let Some(node) = node().await else { return };
     let kinds = ["pid", "ipc", "uts", "cgroup", "net"];
-    let line = format!(
+    let script = format!(
         "for n in {}; do readlink /proc/self/ns/$n; done; \
          [ -d /proc/{} ] && ls -d /sys/class/net/lo",
         kinds.join(" "),
@@ -231,16 +234,16 @@ async fn host_namespaces_get_the_mounts_of_the_host() {
         uts: Sharing::Host,
         cgroup: Sharing::Host,
         network: NetworkMode::Host,
-        ..sh(&line)
+        ..sh(&script)
     };
-    let own =
+    let host_ns =
         |kind| format!("{}\n", fs::read_link(format!("/proc/self/ns/{kind}")).unwrap().display());
-    assert_eq!(node.finish(spec).await.1, kinds.map(own).concat() + "/sys/class/net/lo\n");
+    assert_eq!(node.run_to_exit(spec).await.1, kinds.map(host_ns).concat() + "/sys/class/net/lo\n");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn devices_the_console_and_sysctls_are_set_up() {
+async fn sets_up_devices_console_and_sysctls() {
     let Some(node) = node().await else { return };
     let network = Network::new();
     let device = |target: &str| Device {
@@ -249,13 +252,13 @@ async fn devices_the_console_and_sysctls_are_set_up() {
         access: "r".to_owned(),
         file: DeviceFile::default(),
     };
-    let line = "head -c 3 /dev/sub/zero | wc -c; [ /dev/console -ef $(tty) ] && echo console; \
+    let script = "head -c 3 /dev/sub/zero | wc -c; [ /dev/console -ef $(tty) ] && echo console; \
                 cat /proc/sys/kernel/msgmax";
     let sysctls = [("kernel.msgmax".to_owned(), "4321".to_owned())].into();
     let spec =
-        ContainerSpec { devices: vec![device("/dev/sub/zero")], tty: true, sysctls, ..sh(line) };
-    for spec in [spec.clone(), network.private(spec)] {
-        assert_eq!(node.finish(spec).await.1.replace('\r', ""), "3\nconsole\n4321\n");
+        ContainerSpec { devices: vec![device("/dev/sub/zero")], tty: true, sysctls, ..sh(script) };
+    for spec in [spec.clone(), network.with_userns(spec)] {
+        assert_eq!(node.run_to_exit(spec).await.1.replace('\r', ""), "3\nconsole\n4321\n");
     }
     let outside = ContainerSpec { devices: vec![device("/dev/../etc/zero")], ..sh("true") };
     let error = node.engine.create_on(outside, node.rootfs()).await.unwrap_err().to_string();
@@ -268,7 +271,7 @@ async fn devices_the_console_and_sysctls_are_set_up() {
 }
 
 #[tokio::test]
-async fn an_image_cannot_move_masks_or_read_only_mounts_out_of_a_bind_mount() {
+async fn image_cannot_displace_masks_or_read_only_mounts() {
     let Some(node) = node().await else { return };
     let host = node.dir().join("host");
     for name in ["hidden", "config"] {
@@ -295,16 +298,17 @@ async fn an_image_cannot_move_masks_or_read_only_mounts_out_of_a_bind_mount() {
 }
 
 #[tokio::test]
-async fn devices_of_the_host_can_be_bind_mounted_over_the_default_ones() {
+async fn host_devices_can_replace_default_devices() {
     let Some(node) = node().await else { return };
     let mounts = vec![bind(Path::new("/dev/urandom"), "/dev/random")];
     let spec = ContainerSpec { mounts, ..sh("stat -c %t:%T /dev/random") };
-    assert_eq!(node.finish(spec).await.1, "1:9\n");
+    assert_eq!(node.run_to_exit(spec).await.1, "1:9\n");
     // The device rules still apply.
-    let line = "[ -c /dev/kmsg ] && echo listed; (true < /dev/kmsg) 2>/dev/null || echo denied";
+    let script = "[ -c /dev/kmsg ] && echo listed; (true < /dev/kmsg) 2>/dev/null || echo denied";
     for tty in [false, true] {
-        let spec = ContainerSpec { mounts: vec![bind(Path::new("/dev"), "/dev")], tty, ..sh(line) };
-        assert_eq!(node.finish(spec).await.1.replace('\r', ""), "listed\ndenied\n");
+        let spec =
+            ContainerSpec { mounts: vec![bind(Path::new("/dev"), "/dev")], tty, ..sh(script) };
+        assert_eq!(node.run_to_exit(spec).await.1.replace('\r', ""), "listed\ndenied\n");
     }
     node.clear().await;
 }

@@ -36,8 +36,8 @@ pub async fn node() -> Option<Node> {
         println!("skipped: needs root and the package busybox-static");
         return None;
     }
-    static NUMBER: AtomicU32 = AtomicU32::new(0);
-    let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+    static NEXT_ID: AtomicU32 = AtomicU32::new(0);
+    let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
     let dir = tempfile::tempdir().unwrap();
     let layer = dir.path().join("layer");
     std::fs::create_dir_all(layer.join("bin")).unwrap();
@@ -54,7 +54,7 @@ pub async fn node() -> Option<Node> {
     std::os::unix::fs::chown(layer.join("data"), Some(33), Some(34)).unwrap();
     let config = EngineConfig {
         root: dir.path().join("root"),
-        run: dir.path().join("run"),
+        run_dir: dir.path().join("run"),
         shim: env!("CARGO_BIN_EXE_swarmd-shim").into(),
         cgroup_parent: format!("swarm-engine-test-{}-{number}", std::process::id()),
         registries: RegistryAccess::default(),
@@ -85,7 +85,7 @@ impl Node {
     }
 
     /// The process id of the container's shim.
-    pub fn shim(&self, container: &Container) -> i32 {
+    pub fn shim_pid(&self, container: &Container) -> i32 {
         let pid = self.engine.inspect(&container.id).unwrap().pid.unwrap();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// Runs to the end; the status and all output.
-    pub async fn finish(&self, spec: ContainerSpec) -> (ExitStatus, String) {
+    pub async fn run_to_exit(&self, spec: ContainerSpec) -> (ExitStatus, String) {
         let container = self.run(spec).await;
         let status = self.wait(&container).await;
         (status, self.output(&container).await)
@@ -114,7 +114,7 @@ impl Node {
     }
 
     /// Waits until the container has written `text`.
-    pub async fn said(&self, container: &Container, text: &str) {
+    pub async fn wait_for_output(&self, container: &Container, text: &str) {
         let options = LogOptions { follow: true, ..LogOptions::default() };
         let mut lines = self.engine.logs(&container.id, options).unwrap();
         let search = async {
@@ -170,7 +170,7 @@ impl Drop for Node {
 }
 
 /// A container that runs a shell line.
-pub fn sh(line: &str) -> ContainerSpec {
-    let cmd = ["sh", "-c", line].map(str::to_owned).to_vec();
+pub fn sh(script: &str) -> ContainerSpec {
+    let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
     ContainerSpec { cmd, ..ContainerSpec::default() }
 }

@@ -4,42 +4,42 @@
 use std::fs::{self, File};
 use std::path::Path;
 
+use swarm_disk::PowerCutRecorder;
 use swarm_engine::Phase;
-use swarm_room::PowerCuts;
 
 use crate::node::{Node, node, sh};
 
 #[tokio::test]
-async fn a_power_cut_at_any_write_costs_no_container_that_was_there() {
+async fn power_loss_preserves_existing_containers() {
     let Some(mut node) = node().await else { return };
     let old = node.run(sh("exit 3")).await;
     node.wait(&old).await;
     let containers = node.config.root.join("containers");
-    let cuts = PowerCuts::record(&containers, &node.dir().join("cuts"));
+    let cuts = PowerCutRecorder::record(&containers, &node.dir().join("cuts"));
     // One container is set up again, another one is created.
     node.engine.start(&old.id).await.unwrap();
     node.wait(&old).await;
     let new = node.run(sh("exit 4")).await;
     node.wait(&new).await;
 
-    let mut found = Vec::new();
-    for copy in cuts.end().unwrap() {
+    let mut counts = Vec::new();
+    for copy in cuts.finish().unwrap() {
         node.lose_power(&copy);
         node.reopen().await;
-        let known = node.engine.list();
-        for state in &known {
+        let containers = node.engine.list();
+        for state in &containers {
             let Phase::Exited(status) = &state.phase else { panic!("{copy:?}: {state:?}") };
             assert!(status.node_restarted, "{copy:?}");
         }
         for (container, code) in [(&old, 3), (&new, 4)] {
-            if known.iter().any(|state| state.id == container.id) {
+            if containers.iter().any(|state| state.id == container.id) {
                 node.engine.start(&container.id).await.unwrap();
                 assert_eq!(node.wait(container).await.code, code, "{copy:?}");
             }
         }
-        found.push(known.len());
+        counts.push(containers.len());
     }
-    assert_eq!(found, [1, 1, 1, 1, 1, 1, 1, 2]);
+    assert_eq!(counts, [1, 1, 1, 1, 1, 1, 1, 2]);
     node.clear().await;
 }
 
@@ -57,6 +57,6 @@ impl Node {
         let containers = self.config.root.join("containers");
         fs::remove_dir_all(&containers).unwrap();
         fs::rename(copy, &containers).unwrap();
-        fs::remove_dir_all(&self.config.run).unwrap();
+        fs::remove_dir_all(&self.config.run_dir).unwrap();
     }
 }

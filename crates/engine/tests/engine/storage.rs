@@ -18,48 +18,48 @@ fn volume(name: &str, target: &str) -> Mount {
 }
 
 /// The volume `name` with options such as `type=tmpfs`.
-fn volume_of(name: &str, options: &[(&str, &str)]) -> Mount {
+fn volume_with_options(name: &str, options: &[(&str, &str)]) -> Mount {
     let mut mount = volume(name, "/data");
-    if let MountKind::Volume { options: own, .. } = &mut mount.kind {
-        own.extend(options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
+    if let MountKind::Volume { options: map, .. } = &mut mount.kind {
+        map.extend(options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
     }
     mount
 }
 
 #[tokio::test]
-async fn a_volume_may_be_a_folder_of_the_node() {
+async fn volume_can_bind_host_directory() {
     let Some(node) = node().await else { return };
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "shared\n").unwrap();
     let device = dir.path().to_str().unwrap();
-    let spec = |line: &str, o: &str| {
+    let spec = |script: &str, o: &str| {
         let options = [("type", "none"), ("o", o), ("device", device)];
-        ContainerSpec { mounts: vec![volume_of("shared", &options)], ..sh(line) }
+        ContainerSpec { mounts: vec![volume_with_options("shared", &options)], ..sh(script) }
     };
-    let line = "cat /data/file; touch /data/new 2>/dev/null && echo wrote; true";
-    assert_eq!(node.finish(spec(line, "bind,ro")).await.1, "shared\n");
+    let script = "cat /data/file; touch /data/new 2>/dev/null && echo wrote; true";
+    assert_eq!(node.run_to_exit(spec(script, "bind,ro")).await.1, "shared\n");
     // The options of a volume that holds nothing itself may change.
-    assert_eq!(node.finish(spec(line, "bind")).await.1, "shared\nwrote\n");
+    assert_eq!(node.run_to_exit(spec(script, "bind")).await.1, "shared\nwrote\n");
     node.clear().await;
     node.engine.volumes().remove("shared").await.unwrap();
     assert!(dir.path().join("file").exists() && dir.path().join("new").exists());
 }
 
 #[tokio::test]
-async fn a_volume_may_be_a_file_system_that_is_there_as_long_as_containers_have_it() {
+async fn volume_filesystem_is_mounted_while_in_use() {
     let Some(node) = node().await else { return };
-    let spec = |line: &str, kind: &str| {
+    let spec = |script: &str, kind: &str| {
         let options = [("type", kind), ("o", "size=1m,uid=33"), ("device", "memory")];
-        ContainerSpec { mounts: vec![volume_of("fast", &options)], ..sh(line) }
+        ContainerSpec { mounts: vec![volume_with_options("fast", &options)], ..sh(script) }
     };
-    let line = "stat -c %u /data; grep -c size=1024k /proc/mounts; echo kept > /data/file";
-    assert_eq!(node.finish(spec(line, "tmpfs")).await.1, "33\n1\n");
+    let script = "stat -c %u /data; grep -c size=1024k /proc/mounts; echo kept > /data/file";
+    assert_eq!(node.run_to_exit(spec(script, "tmpfs")).await.1, "33\n1\n");
     // Two containers have one and the same.
-    assert_eq!(node.finish(spec("cat /data/file", "tmpfs")).await.1, "kept\n");
-    let place = node.engine.volumes().get("fast").await.unwrap().mountpoint;
+    assert_eq!(node.run_to_exit(spec("cat /data/file", "tmpfs")).await.1, "kept\n");
+    let mountpoint = node.engine.volumes().get("fast").await.unwrap().mountpoint;
     let is_mounted = || {
-        let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-        table.contains(place.to_str().unwrap())
+        let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
+        mountinfo.contains(mountpoint.to_str().unwrap())
     };
     assert!(is_mounted());
     node.clear().await;
@@ -73,11 +73,11 @@ async fn a_volume_may_be_a_file_system_that_is_there_as_long_as_containers_have_
 }
 
 #[tokio::test]
-async fn a_volume_with_content_of_its_own_is_not_hidden_by_options() {
+async fn rejects_options_for_volume_with_local_data() {
     let Some(node) = node().await else { return };
     let spec = |mount| ContainerSpec { mounts: vec![mount], ..sh("true") };
-    node.finish(spec(volume("mine", "/data"))).await;
-    let other = volume_of("mine", &[("type", "tmpfs"), ("device", "tmpfs")]);
+    node.run_to_exit(spec(volume("mine", "/data"))).await;
+    let other = volume_with_options("mine", &[("type", "tmpfs"), ("device", "tmpfs")]);
     let error = node.engine.create_on(spec(other), node.rootfs()).await.unwrap_err();
     assert!(error.to_string().contains("exists on this node with content of its own"), "{error}");
     node.clear().await;
@@ -85,12 +85,12 @@ async fn a_volume_with_content_of_its_own_is_not_hidden_by_options() {
 }
 
 #[tokio::test]
-async fn an_empty_volume_is_filled_from_the_image_once() {
+async fn populates_empty_volume_from_image_once() {
     let Some(node) = node().await else { return };
-    let spec = |line: &str| ContainerSpec { mounts: vec![volume("v", "/data")], ..sh(line) };
-    let line = "cat /data/sub/file; stat -c %u:%g /data; echo changed > /data/sub/file";
-    assert_eq!(node.finish(spec(line)).await.1, "from the image\n33:34\n");
-    assert_eq!(node.finish(spec("cat /data/sub/file")).await.1, "changed\n");
+    let spec = |script: &str| ContainerSpec { mounts: vec![volume("v", "/data")], ..sh(script) };
+    let script = "cat /data/sub/file; stat -c %u:%g /data; echo changed > /data/sub/file";
+    assert_eq!(node.run_to_exit(spec(script)).await.1, "from the image\n33:34\n");
+    assert_eq!(node.run_to_exit(spec("cat /data/sub/file")).await.1, "changed\n");
     let error = node.engine.volumes().remove("v").await.unwrap_err();
     assert!(matches!(error, EngineError::VolumeInUse { .. }), "{error}");
     node.clear().await;
@@ -98,7 +98,7 @@ async fn an_empty_volume_is_filled_from_the_image_once() {
 }
 
 #[tokio::test]
-async fn a_bind_may_be_read_only_and_must_exist() {
+async fn bind_mount_honors_read_only_and_requires_source() {
     let Some(node) = node().await else { return };
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "bound\n").unwrap();
@@ -111,9 +111,9 @@ async fn a_bind_may_be_read_only_and_must_exist() {
             recursive: true,
         },
     };
-    let line = "cat /bound/file; touch /bound/x 2>/dev/null && echo wrote; true";
-    let spec = ContainerSpec { mounts: vec![bind(dir.path())], ..sh(line) };
-    assert_eq!(node.finish(spec).await.1, "bound\n");
+    let script = "cat /bound/file; touch /bound/x 2>/dev/null && echo wrote; true";
+    let spec = ContainerSpec { mounts: vec![bind(dir.path())], ..sh(script) };
+    assert_eq!(node.run_to_exit(spec).await.1, "bound\n");
     let missing = dir.path().join("missing");
     let spec = ContainerSpec { mounts: vec![bind(&missing)], ..sh("true") };
     let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err();
@@ -123,7 +123,7 @@ async fn a_bind_may_be_read_only_and_must_exist() {
 }
 
 #[tokio::test]
-async fn a_bind_of_a_folder_does_not_show_what_is_hidden_in_it() {
+async fn bind_mount_masks_hidden_paths() {
     let Some(node) = node().await else { return };
     let dir = tempfile::tempdir().unwrap();
     let hidden = ["own", "file"].map(|name| dir.path().join(name));
@@ -140,15 +140,15 @@ async fn a_bind_of_a_folder_does_not_show_what_is_hidden_in_it() {
         },
     };
     let mounts = vec![bind(dir.path(), "/bound"), bind(&hidden[0].join("inner"), "/inner")];
-    let line = "ls /bound /bound/own; cat /bound/file /inner; \
+    let script = "ls /bound /bound/own; cat /bound/file /inner; \
                 touch /bound/own/x 2>/dev/null && echo wrote; true";
-    let spec = ContainerSpec { mounts, hidden: hidden.to_vec(), ..sh(line) };
-    assert_eq!(node.finish(spec).await.1, "/bound:\nfile\nown\n\n/bound/own:\nasked for\n");
+    let spec = ContainerSpec { mounts, hidden: hidden.to_vec(), ..sh(script) };
+    assert_eq!(node.run_to_exit(spec).await.1, "/bound:\nfile\nown\n\n/bound/own:\nasked for\n");
     node.clear().await;
 }
 
 #[tokio::test]
-async fn secrets_are_read_only_memory_and_never_on_disk() {
+async fn secrets_are_read_only_and_never_on_disk() {
     let Some(node) = node().await else { return };
     let marker = format!("secret-{}", std::process::id());
     let file = SecretFile {
@@ -159,17 +159,17 @@ async fn secrets_are_read_only_memory_and_never_on_disk() {
         data: marker.clone().into_bytes().into(),
     };
     assert!(!format!("{file:?}").contains(&marker));
-    let line = "stat -c %u:%g:%a /run/secrets/token; \
+    let script = "stat -c %u:%g:%a /run/secrets/token; \
                 grep /run/secrets/token /proc/mounts | grep -c '^tmpfs .* tmpfs ro,'; \
                 echo x 2>/dev/null > /run/secrets/token && echo wrote; \
                 cat /run/secrets/token | wc -c; sleep 1000";
-    let spec = ContainerSpec { files: vec![file], ..sh(line) };
+    let spec = ContainerSpec { files: vec![file], ..sh(script) };
     let container = node.run(spec).await;
-    node.said(&container, &marker.len().to_string()).await;
+    node.wait_for_output(&container, &marker.len().to_string()).await;
     let expected = format!("33:34:400\n1\n{}\n", marker.len());
     assert_eq!(node.output(&container).await, expected);
     assert!(!contains(&node.config.root, marker.as_bytes()), "a secret is on disk");
-    assert!(!contains(&node.config.run, marker.as_bytes()), "a secret is in the run directory");
+    assert!(!contains(&node.config.run_dir, marker.as_bytes()), "a secret is in the run directory");
     node.clear().await;
 }
 
@@ -185,44 +185,44 @@ fn contains(dir: &std::path::Path, needle: &[u8]) -> bool {
 }
 
 #[tokio::test]
-async fn nothing_is_left_behind() {
+async fn remove_cleans_up_all_resources() {
     let Some(node) = node().await else { return };
     let mounts = vec![volume("", "/data")];
     let spec = ContainerSpec { mounts, ..sh("sleep 1000") };
     let container = node.run(spec).await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
-    let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-    assert!(!table.contains(node.config.root.to_str().unwrap()), "a mount reached the host");
+    let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
+    assert!(!mountinfo.contains(node.config.root.to_str().unwrap()), "a mount reached the host");
     node.clear().await;
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     assert!(node.cgroups().is_empty());
-    let left = |dir: std::path::PathBuf| std::fs::read_dir(dir).unwrap().count();
-    assert_eq!(left(node.config.root.join("containers")), 0);
-    assert_eq!(left(node.config.root.join("volumes")), 0);
-    assert_eq!(left(node.config.run.clone()), 0);
+    let entry_count = |dir: std::path::PathBuf| std::fs::read_dir(dir).unwrap().count();
+    assert_eq!(entry_count(node.config.root.join("containers")), 0);
+    assert_eq!(entry_count(node.config.root.join("volumes")), 0);
+    assert_eq!(entry_count(node.config.run_dir.clone()), 0);
 }
 
 #[tokio::test]
-async fn volumes_of_a_container_that_was_never_finished_are_gone_at_the_next_start() {
+async fn removes_volumes_of_incomplete_container_on_startup() {
     let Some(node) = node().await else { return };
-    let unnamed = || ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };
+    let anonymous = || ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };
     let names = async |engine: &swarm_engine::Engine| {
         let volumes = engine.volumes().list().await.unwrap();
         volumes.into_iter().map(|volume| volume.name).collect::<Vec<_>>()
     };
-    let kept = node.create(unnamed()).await;
-    let of_kept = names(&node.engine).await;
-    let unfinished = node.create(unnamed()).await;
+    let complete = node.create(anonymous()).await;
+    let expected = names(&node.engine).await;
+    let unfinished = node.create(anonymous()).await;
     node.engine.stop(&unfinished.id, None, None).await.unwrap();
     assert_eq!(names(&node.engine).await.len(), 2);
     // As if the daemon had been killed before it wrote the record.
-    let folder = node.config.root.join("containers").join(&unfinished.id);
-    std::fs::remove_file(folder.join("record.json")).unwrap();
-    let again = swarm_engine::Engine::open(node.config.clone()).await.unwrap();
-    assert_eq!(names(&again).await, of_kept);
-    assert!(!folder.exists());
+    let dir = node.config.root.join("containers").join(&unfinished.id);
+    std::fs::remove_file(dir.join("record.json")).unwrap();
+    let reopened = swarm_engine::Engine::open(node.config.clone()).await.unwrap();
+    assert_eq!(names(&reopened).await, expected);
+    assert!(!dir.exists());
     // Whoever removes a container may want to keep its volumes.
-    again.remove(&kept.id, swarm_engine::RemoveVolumes::Keep).await.unwrap();
-    let again = swarm_engine::Engine::open(node.config.clone()).await.unwrap();
-    assert_eq!(names(&again).await, of_kept);
+    reopened.remove(&complete.id, swarm_engine::RemoveVolumes::Keep).await.unwrap();
+    let reopened = swarm_engine::Engine::open(node.config.clone()).await.unwrap();
+    assert_eq!(names(&reopened).await, expected);
 }

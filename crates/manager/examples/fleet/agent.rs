@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
 /// Before an agent registers anew.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Statuses are gathered for so long, as real agents do.
-const GATHER: Duration = Duration::from_millis(100);
+const STATUS_BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves until cancelled.
 pub async fn run(dispatcher: Dispatcher, node_id: String, cancel: CancellationToken) {
@@ -27,12 +27,12 @@ pub async fn run(dispatcher: Dispatcher, node_id: String, cancel: CancellationTo
             && !cancel.is_cancelled()
         {
             println!("{node_id} begins anew: {}", status.message());
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
-fn ask<T>(node_id: &str, message: T) -> Request<T> {
+fn node_request<T>(node_id: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let (node_id, cluster_id) = (node_id.to_owned(), crate::CLUSTER.to_owned());
     request.extensions_mut().insert(Caller::Node { node_id, role: NodeRole::Worker, cluster_id });
@@ -40,35 +40,35 @@ fn ask<T>(node_id: &str, message: T) -> Request<T> {
 }
 
 async fn serve(dispatcher: &Dispatcher, node_id: &str) -> Result<(), Status> {
-    let gone = || Status::unavailable("the session has ended");
-    let session = dispatcher.session(ask(node_id, SessionRequest::default())).await?;
+    let closed = || Status::unavailable("the session has ended");
+    let session = dispatcher.session(node_request(node_id, SessionRequest::default())).await?;
     let mut session = session.into_inner();
-    let session_id = session.next().await.ok_or_else(gone)??.session_id;
-    let request = ask(node_id, AssignmentsRequest { session_id: session_id.clone() });
+    let session_id = session.next().await.ok_or_else(closed)??.session_id;
+    let request = node_request(node_id, AssignmentsRequest { session_id: session_id.clone() });
     let mut assignments = dispatcher.assignments(request).await?.into_inner();
-    let mut beat = tokio::time::Instant::now();
+    let mut next_heartbeat = tokio::time::Instant::now();
     let mut updates = Vec::new();
     loop {
         tokio::select! {
-            message = assignments.next() => take(message.ok_or_else(gone)??, &mut updates),
-            message = session.next() => drop(message.ok_or_else(gone)??),
-            () = tokio::time::sleep_until(beat) => {
+            message = assignments.next() => queue_updates(message.ok_or_else(closed)??, &mut updates),
+            message = session.next() => drop(message.ok_or_else(closed)??),
+            () = tokio::time::sleep_until(next_heartbeat) => {
                 let request =
                     HeartbeatRequest { session_id: session_id.clone(), ..Default::default() };
-                let answer = dispatcher.heartbeat(ask(node_id, request)).await?.into_inner();
-                beat = tokio::time::Instant::now() + answer.period.as_ref().map_or(PAUSE, to_std);
+                let response = dispatcher.heartbeat(node_request(node_id, request)).await?.into_inner();
+                next_heartbeat = tokio::time::Instant::now() + response.period.as_ref().map_or(RETRY_DELAY, to_std);
             }
-            () = tokio::time::sleep(GATHER), if !updates.is_empty() => {
+            () = tokio::time::sleep(STATUS_BATCH_DELAY), if !updates.is_empty() => {
                 let (session_id, updates) = (session_id.clone(), std::mem::take(&mut updates));
                 let request = UpdateTaskStatusRequest { session_id, updates };
-                dispatcher.update_task_status(ask(node_id, request)).await?;
+                dispatcher.update_task_status(node_request(node_id, request)).await?;
             }
         }
     }
 }
 
 /// What there is to say to a message.
-fn take(message: AssignmentsMessage, updates: &mut Vec<TaskStatusUpdate>) {
+fn queue_updates(message: AssignmentsMessage, updates: &mut Vec<TaskStatusUpdate>) {
     let items = message.changes.into_iter().filter_map(|change| change.assignment?.item);
     for item in items {
         let Item::Task(task) = item else { continue };

@@ -36,20 +36,20 @@ const CLUSTER: &str = "fleet";
 /// Tasks of each service.
 const REPLICAS: usize = 1_000;
 /// Nodes written in one transaction.
-const AT_ONCE: usize = 500;
+const NODE_BATCH_SIZE: usize = 500;
 /// Services written in one.
-const SERVICES_AT_ONCE: usize = 50;
+const SERVICE_BATCH_SIZE: usize = 50;
 
 fn main() -> Result<(), &'static str> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<String> = std::env::args().skip(1).collect();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["follower", id, addr, dir] => {
-            runtime.block_on(replicas::follow(id, addr, Path::new(dir)));
+            runtime.block_on(replicas::run_follower(id, addr, Path::new(dir)));
             Ok(())
         }
         [dir, agents, tasks] => {
-            let _files = Files(dir);
+            let _scratch = ScratchDir(dir);
             runtime.block_on(measure(
                 Path::new(dir),
                 agents.parse().unwrap(),
@@ -61,9 +61,9 @@ fn main() -> Result<(), &'static str> {
 }
 
 /// Removed also when the measurement fails.
-struct Files<'a>(&'a str);
+struct ScratchDir<'a>(&'a str);
 
-impl Drop for Files<'_> {
+impl Drop for ScratchDir<'_> {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(self.0);
     }
@@ -72,11 +72,11 @@ impl Drop for Files<'_> {
 async fn measure(dir: &Path, agents: usize, tasks: usize) -> Result<(), &'static str> {
     let (replica, _followers) = replicas::start(dir).await;
     let cancel = CancellationToken::new();
-    let mut state = lead(&replica, &cancel).await;
+    let mut state = start_leader(&replica, &cancel).await;
     let dispatcher = state.borrow().services().unwrap().dispatcher.clone();
     let store = replica.store();
     tokio::select! {
-        () = work(&store, &dispatcher, &cancel, (agents, tasks)) => {
+        () = run_workload(&store, &dispatcher, &cancel, (agents, tasks)) => {
             cancel.cancel();
             Ok(())
         }
@@ -87,36 +87,39 @@ async fn measure(dir: &Path, agents: usize, tasks: usize) -> Result<(), &'static
 }
 
 /// Joins the agents, gives them the tasks, and tells how long it takes.
-async fn work(
+async fn run_workload(
     store: &Store,
     dispatcher: &Dispatcher,
     cancel: &CancellationToken,
     (agents, tasks): (usize, usize),
 ) {
-    let tell = |what: &str, unit: &str, value: f64| {
-        println!("simulated: {what}, {agents} agents, {tasks} tasks\t{unit}\t{value}");
+    let print_metric = |name: &str, unit: &str, value: f64| {
+        println!("simulated: {name}, {agents} agents, {tasks} tasks\t{unit}\t{value}");
     };
-    let begun = Instant::now();
-    join(store, agents).await;
+    let start = Instant::now();
+    create_nodes(store, agents).await;
     for number in 0..agents {
         tokio::spawn(agent::run(dispatcher.clone(), node_id(number), cancel.clone()));
     }
-    progress::all_ready(store, agents).await;
-    tell("all agents registered", "s", begun.elapsed().as_secs_f64());
-    let mut progress = Progress::follow(store);
-    let begun = Instant::now();
+    progress::wait_for_nodes(store, agents).await;
+    print_metric("all agents registered", "s", start.elapsed().as_secs_f64());
+    let mut progress = Progress::new(store);
+    let start = Instant::now();
     deploy(store, tasks).await;
     progress.wait(tasks, |count| count.assigned).await;
-    tell("all tasks assigned", "s", begun.elapsed().as_secs_f64());
+    print_metric("all tasks assigned", "s", start.elapsed().as_secs_f64());
     progress.wait(tasks, |count| count.running).await;
-    tell("all tasks reported running", "s", begun.elapsed().as_secs_f64());
-    let (now, peak) = progress::memory();
-    tell("memory of the leader with the agents in it", "MiB", now);
-    tell("the same at its peak", "MiB", peak);
+    print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
+    let (current, peak) = progress::memory();
+    print_metric("memory of the leader with the agents in it", "MiB", current);
+    print_metric("the same at its peak", "MiB", peak);
 }
 
 /// Lives the leader's life on the replica until cancelled. It leads when this returns.
-async fn lead(replica: &Replica, cancel: &CancellationToken) -> watch::Receiver<LeaderState> {
+async fn start_leader(
+    replica: &Replica,
+    cancel: &CancellationToken,
+) -> watch::Receiver<LeaderState> {
     let (sender, mut state) = watch::channel(LeaderState::Unknown);
     let seed = ClusterSeed {
         root: Root::generate(CLUSTER, SystemTime::now()).unwrap(),
@@ -133,7 +136,7 @@ async fn lead(replica: &Replica, cancel: &CancellationToken) -> watch::Receiver<
         replica: replica.clone(),
         store: replica.store(),
         clock: Clock::system(),
-        own_id: replicas::name(1),
+        local_id: replicas::name(1),
         seed: Some(seed),
         leader_state: sender,
         cancel: cancel.clone(),
@@ -148,12 +151,12 @@ fn node_id(number: usize) -> String {
 }
 
 /// The workers, as registration would leave them.
-async fn join(store: &Store, agents: usize) {
-    let all: Vec<usize> = (0..agents).collect();
-    for some in all.chunks(AT_ONCE) {
-        let joined = store.transact(now(), |tx| some.iter().try_for_each(|n| tx.create(node(*n))));
-        let joined: Result<(), swarm_raft_store::StoreError> = joined.await;
-        joined.unwrap();
+async fn create_nodes(store: &Store, agents: usize) {
+    let numbers: Vec<usize> = (0..agents).collect();
+    for batch in numbers.chunks(NODE_BATCH_SIZE) {
+        let result = store.transact(now(), |tx| batch.iter().try_for_each(|n| tx.create(node(*n))));
+        let result: Result<(), swarm_raft_store::StoreError> = result.await;
+        result.unwrap();
     }
 }
 
@@ -180,14 +183,14 @@ fn node(number: usize) -> Node {
 
 /// Services with so many tasks in all, some with each commit, as when many clients make them at the same time.
 async fn deploy(store: &Store, tasks: usize) {
-    let all: Vec<usize> = (0..tasks.div_ceil(REPLICAS)).collect();
-    for some in all.chunks(SERVICES_AT_ONCE) {
+    let numbers: Vec<usize> = (0..tasks.div_ceil(REPLICAS)).collect();
+    for batch in numbers.chunks(SERVICE_BATCH_SIZE) {
         let replicas = |number: usize| REPLICAS.min(tasks - number * REPLICAS);
-        let made = store.transact(now(), |tx| {
-            some.iter().try_for_each(|number| tx.create(service(*number, replicas(*number))))
+        let result = store.transact(now(), |tx| {
+            batch.iter().try_for_each(|number| tx.create(service(*number, replicas(*number))))
         });
-        let made: Result<(), swarm_raft_store::StoreError> = made.await;
-        made.unwrap();
+        let result: Result<(), swarm_raft_store::StoreError> = result.await;
+        result.unwrap();
     }
 }
 
@@ -204,8 +207,8 @@ fn service(number: usize, replicas: usize) -> Service {
 }
 
 fn now() -> i64 {
-    time::nanos_of(SystemTime::now())
+    time::unix_nanos(SystemTime::now())
 }
 
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3600);

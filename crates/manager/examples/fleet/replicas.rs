@@ -50,7 +50,7 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
 }
 
 /// What a follower's process does until the leader's has ended.
-pub async fn follow(id: &str, addr: &str, dir: &Path) {
+pub async fn run_follower(id: &str, addr: &str, dir: &Path) {
     let id = id.parse().unwrap();
     let replica = open(id, addr, dir).await;
     replica.prepare(id).await.unwrap();

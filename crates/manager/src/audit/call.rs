@@ -2,13 +2,13 @@
 
 use swarm_api::audit::{DONE, ObjectName, UNKNOWN};
 use swarm_api::time::from_nanos;
-use swarm_api::{Deed, Node};
+use swarm_api::{AuditEvent, Node};
 use swarm_ca::Caller;
 use swarm_raft_store::View;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 
-use super::{PassedOnBy, Recorder};
+use super::{ForwardedBy, Recorder};
 
 /// User name of a caller without a certificate.
 const ANONYMOUS: &str = "anonymous";
@@ -16,7 +16,7 @@ const ANONYMOUS: &str = "anonymous";
 /// The event of a call in progress. It is recorded exactly once, on drop, with an unknown outcome unless it was finished.
 pub struct PendingEvent {
     recorder: Recorder,
-    event: Deed,
+    event: AuditEvent,
     object: ObjectName,
     is_anonymous: bool,
 }
@@ -45,22 +45,29 @@ impl Drop for PendingEvent {
         }
         // Unauthenticated peers must not cause writes. The handler names the object once it has accepted their token.
         if !(self.is_anonymous && event.object.is_empty()) {
-            self.recorder.note(event);
+            self.recorder.record(event);
         }
     }
 }
 
 impl Recorder {
     /// Starts the event of a call received at `now`, in nanoseconds since the epoch. `origin` supplies the user and the node.
-    pub fn begin<B>(&self, request: &mut http::Request<B>, origin: Deed, now: i64) -> PendingEvent {
+    pub fn begin<B>(
+        &self,
+        request: &mut http::Request<B>,
+        origin: AuditEvent,
+        now: i64,
+    ) -> PendingEvent {
         let object = ObjectName::default();
         let extensions = request.extensions_mut();
         extensions.insert(object.clone());
         let is_anonymous = matches!(extensions.get(), None | Some(Caller::Anonymous));
         let remote = extensions.get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
-        let event = Deed {
-            at: Some(from_nanos(now)),
-            from: remote.map(|remote| remote.ip().to_canonical().to_string()).unwrap_or_default(),
+        let event = AuditEvent {
+            timestamp: Some(from_nanos(now)),
+            source_addr: remote
+                .map(|remote| remote.ip().to_canonical().to_string())
+                .unwrap_or_default(),
             action: action(request.uri().path()),
             outcome: UNKNOWN.into(),
             ..origin
@@ -69,9 +76,9 @@ impl Recorder {
     }
 
     /// Returns an event with only the caller and the manager that received the call, which may have forwarded it.
-    pub(crate) fn origin(&self, view: &View, extensions: &http::Extensions) -> Deed {
+    pub(crate) fn origin(&self, view: &View, extensions: &http::Extensions) -> AuditEvent {
         let host = |id: &str| view.get::<Node>(id).map_or(id, Node::trusted_name).to_owned();
-        let node = host(extensions.get::<PassedOnBy>().map_or(&self.0.own_id, |by| &by.0));
+        let node = host(extensions.get::<ForwardedBy>().map_or(&self.0.node_id, |by| &by.0));
         let user = match extensions.get::<Caller>().unwrap_or(&Caller::Anonymous) {
             Caller::Local => format!("root@{node}"),
             Caller::Node { node_id, .. } => format!("node@{}", host(node_id)),
@@ -82,7 +89,7 @@ impl Recorder {
             }
             Caller::Anonymous => ANONYMOUS.into(),
         };
-        Deed { user, node, ..Deed::default() }
+        AuditEvent { user, node, ..AuditEvent::default() }
     }
 }
 
@@ -105,12 +112,12 @@ mod tests {
     fn begin(recorder: &Recorder, caller: Caller) -> (PendingEvent, ObjectName) {
         let request = http::Request::post("/swarm.v1.Volumes/RemoveVolume").extension(caller);
         let mut request = request.body(()).unwrap();
-        let event = recorder.begin(&mut request, Deed::default(), 0);
+        let event = recorder.begin(&mut request, AuditEvent::default(), 0);
         (event, request.extensions_mut().remove().unwrap())
     }
 
     #[test]
-    fn a_call_is_recorded_once_however_it_ends() {
+    fn records_each_call_exactly_once() {
         let recorder = Recorder::default();
         let (event, object) = begin(&recorder, Caller::Local);
         object.set("volume v".into());
@@ -118,8 +125,8 @@ mod tests {
         begin(&recorder, Caller::Local).0.finish(&Status::not_found("").into_http::<()>());
         drop(begin(&recorder, Caller::Local));
         drop(begin(&recorder, Caller::Anonymous));
-        let events = recorder.take().0;
-        assert!(events.iter().all(|event| event.action == "remove_volume" && event.times == 0));
+        let events = recorder.take_batch().0;
+        assert!(events.iter().all(|event| event.action == "remove_volume" && event.count == 0));
         let events: Vec<_> = events.iter().map(|e| (&*e.object, &*e.outcome)).collect();
         assert_eq!(events, [("volume v", "done"), ("", "NotFound"), ("", "unknown")]);
     }

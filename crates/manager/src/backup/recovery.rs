@@ -11,11 +11,12 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use swarm_api::object::Stored;
-use swarm_api::time::{nanos_of, to_nanos};
+use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_api::*;
 use swarm_ca::{CaError, Identity, RecoveryKey, new_csr};
 use swarm_raft_store::{
-    DataKeys, Member, OfflineReplica, StoreError, Transaction, View, amend, found, read_archive,
+    DataKeys, Member, OfflineReplica, StoreError, Transaction, View, amend, create_group,
+    read_archive,
 };
 
 pub use swarm_raft_store::ArchiveError;
@@ -23,8 +24,8 @@ pub use swarm_raft_store::ArchiveError;
 use crate::error::ApiError;
 use crate::identity::authorize::is_removed;
 use crate::identity::ca::{new_node, sign, trusted_roots};
-use crate::raft::join::{RAFT_FOLDER, new_raft_id};
-use crate::raft::membership::take_role;
+use crate::raft::join::{RAFT_DIR, new_raft_id};
+use crate::raft::membership::apply_role;
 
 /// Why a cluster cannot be recovered.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +41,7 @@ pub enum RecoveryError {
     Empty(&'static str),
     /// The new manager cannot be made.
     #[error(transparent)]
-    Refused(#[from] ApiError),
+    Install(#[from] ApiError),
     /// The new manager's identity cannot be made.
     #[error(transparent)]
     Identity(#[from] CaError),
@@ -68,38 +69,38 @@ pub struct RecoveredState {
 impl RecoveredState {
     /// Reads the folder of a manager that does not run. The database may repair itself, so pass a copy if the folder must
     /// not change.
-    pub fn from_folder(dir: &Path, data_keys: &DataKeys) -> Result<Self, RecoveryError> {
-        let remains = OfflineReplica::read(&dir.join(RAFT_FOLDER), data_keys)?;
+    pub fn from_dir(dir: &Path, data_keys: &DataKeys) -> Result<Self, RecoveryError> {
+        let replica = OfflineReplica::read(&dir.join(RAFT_DIR), data_keys)?;
         Self {
-            next_term: remains.term.max(remains.last_term) + 1,
-            term: remains.last_term,
-            committed: Some(remains.committed.min(remains.view.version())),
+            next_term: replica.term.max(replica.last_term) + 1,
+            term: replica.last_term,
+            committed: Some(replica.committed.min(replica.view.version())),
             saved_at_ns: None,
-            members: remains.members,
-            node_id: Some(remains.node_id),
-            view: remains.view,
+            members: replica.members,
+            node_id: Some(replica.node_id),
+            view: replica.view,
         }
-        .checked()
+        .validated()
     }
 
     /// Reads and verifies a snapshot.
     pub fn from_snapshot(file: &Path, key: &RecoveryKey) -> Result<Self, RecoveryError> {
         let file = File::open(file).map_err(ArchiveError::Io)?;
-        let (cover, view) = read_archive(BufReader::new(file), key.bytes())?;
+        let (metadata, view) = read_archive(BufReader::new(file), key.bytes())?;
         Self {
             view,
-            term: cover.term,
+            term: metadata.term,
             committed: None,
-            saved_at_ns: Some(cover.saved_at_ns),
-            members: cover.members,
+            saved_at_ns: Some(metadata.saved_at_ns),
+            members: metadata.members,
             node_id: None,
             // Later terms are not known. That does no harm, because the new group has another Raft id.
-            next_term: cover.term + 1,
+            next_term: metadata.term + 1,
         }
-        .checked()
+        .validated()
     }
 
-    fn checked(self) -> Result<Self, RecoveryError> {
+    fn validated(self) -> Result<Self, RecoveryError> {
         let cluster = self.view.cluster().ok_or(RecoveryError::Empty("no cluster was made yet"))?;
         let root = cluster.root_ca.as_ref().filter(|root| !root.key_pem.is_empty());
         root.ok_or(RecoveryError::Empty("the key of its root is missing"))?;
@@ -123,21 +124,21 @@ impl RecoveredState {
 
     /// Time of the last change in nanoseconds; 0 if it is not known.
     pub fn changed_at_ns(&self) -> i64 {
-        fn newest<T: Stored>(view: &View) -> i64 {
+        fn last_updated<T: Stored>(view: &View) -> i64 {
             let times = view.all::<T>().filter_map(|o| o.meta()?.updated_at.as_ref().map(to_nanos));
             times.max().unwrap_or(0)
         }
-        let v = &self.view;
-        let newest = [
-            newest::<Cluster>(v),
-            newest::<Node>(v),
-            newest::<Service>(v),
-            newest::<Task>(v),
-            newest::<Network>(v),
-            newest::<Secret>(v),
-            newest::<Config>(v),
+        let view = &self.view;
+        let timestamps = [
+            last_updated::<Cluster>(view),
+            last_updated::<Node>(view),
+            last_updated::<Service>(view),
+            last_updated::<Task>(view),
+            last_updated::<Network>(view),
+            last_updated::<Secret>(view),
+            last_updated::<Config>(view),
         ];
-        newest.into_iter().max().unwrap_or(0)
+        timestamps.into_iter().max().unwrap_or(0)
     }
 
     /// How many objects of each kind there are, by the kind's plural.
@@ -153,7 +154,7 @@ impl RecoveredState {
     }
 
     /// Whether `node_id` was a node of the cluster, and can be its manager again.
-    pub fn knows(&self, node_id: &str) -> bool {
+    pub fn contains_node(&self, node_id: &str) -> bool {
         self.view.get::<Node>(node_id).is_some() && !is_removed(&self.view, node_id)
     }
 
@@ -184,7 +185,7 @@ pub fn restore(
     now: SystemTime,
 ) -> Result<Identity, RecoveryError> {
     let raft_id = new_raft_id();
-    let view = amend(&recovered.view, nanos_of(now), |tx| install(tx, new_manager, raft_id))?;
+    let view = amend(&recovered.view, unix_nanos(now), |tx| install(tx, new_manager, raft_id))?;
     let cluster = view.cluster().ok_or(RecoveryError::Empty("no cluster was made yet"))?;
     let (key, csr) = new_csr()?;
     let pem = sign(&view, cluster, &csr, &new_manager.node_id, NodeRole::Manager, now)?;
@@ -192,7 +193,7 @@ pub fn restore(
     let identity = Identity::new(pem, key, roots)?;
     let member =
         Member { raft_id, node_id: new_manager.node_id.clone(), addr: new_manager.addr.clone() };
-    found(&dir.join(RAFT_FOLDER), data_keys, &member, recovered.next_term, &view)?;
+    create_group(&dir.join(RAFT_DIR), data_keys, &member, recovered.next_term, &view)?;
     Ok(identity)
 }
 
@@ -203,10 +204,10 @@ fn install(tx: &mut Transaction, new_manager: &NewManager, raft_id: u64) -> Resu
         if node.id == new_manager.node_id {
             continue;
         }
-        let manages = node.role() == NodeRole::Manager
+        let is_manager = node.role() == NodeRole::Manager
             || node.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Manager);
-        if manages {
-            take_role(&mut node, NodeRole::Worker);
+        if is_manager {
+            apply_role(&mut node, NodeRole::Worker);
             node.was_manager = true;
             node.spec.get_or_insert_default().set_desired_role(NodeRole::Worker);
             tx.update(node)?;
@@ -216,7 +217,7 @@ fn install(tx: &mut Transaction, new_manager: &NewManager, raft_id: u64) -> Resu
         Some(ManagerStatus { raft_id, addr: new_manager.addr.clone(), ..ManagerStatus::default() });
     match tx.view().get::<Node>(&new_manager.node_id).cloned() {
         Some(mut node) => {
-            take_role(&mut node, NodeRole::Manager);
+            apply_role(&mut node, NodeRole::Manager);
             node.spec.get_or_insert_default().set_desired_role(NodeRole::Manager);
             node.manager_status = status;
             tx.update(node)?;

@@ -9,24 +9,24 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use swarm_api::time::{nanos_of, to_std};
+use swarm_api::time::{to_std, unix_nanos};
 use swarm_api::{AutoSnapshots, SnapshotFile, time};
 use swarm_ca::RecoveryKey;
-use swarm_raft_store::{ArchiveCover, ArchiveError, Replica, View, write_archive};
-use swarm_room::Level;
+use swarm_disk::Level;
+use swarm_raft_store::{ArchiveError, ArchiveMeta, Replica, View, write_archive};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
-use crate::identity::cluster_keys::{ManagerKeys, cluster_change};
+use crate::identity::cluster_keys::{ManagerKeys, wait_for_cluster_change};
 
 /// Default interval. With the default number, snapshots cover two days.
-pub const INTERVAL: Duration = Duration::from_secs(6 * 3600);
+pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// Default number of snapshots that are kept.
-pub const KEEP: u32 = 8;
+pub const DEFAULT_RETENTION: u32 = 8;
 /// A new manager saves its first snapshot after this time, not after a whole interval.
-const FIRST: Duration = Duration::from_secs(600);
+const INITIAL_DELAY: Duration = Duration::from_secs(600);
 /// Longest pause between looks at the wall clock, because somebody may set it.
-const CHECK: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 const PREFIX: &str = "auto-";
 const SUFFIX: &str = ".snapshot";
@@ -34,8 +34,8 @@ const SUFFIX: &str = ".snapshot";
 /// Interval and number of snapshots, by the settings or by default.
 pub fn policy(settings: Option<&AutoSnapshots>) -> (Duration, u32) {
     match settings {
-        None => (INTERVAL, KEEP),
-        Some(s) => (s.interval.as_ref().map_or(INTERVAL, to_std), s.keep.max(1)),
+        None => (DEFAULT_INTERVAL, DEFAULT_RETENTION),
+        Some(s) => (s.interval.as_ref().map_or(DEFAULT_INTERVAL, to_std), s.keep.max(1)),
     }
 }
 
@@ -50,30 +50,30 @@ impl Backup {
     /// Runs until cancelled. A snapshot that cannot be written is logged and tried again.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), String> {
         let mut commits = self.replica.store().subscribe();
-        let begun = self.clock.now();
+        let started_at = self.clock.now();
         loop {
-            let wait = match self.due(begun).await {
+            let wait = match self.next_delay(started_at).await {
                 Some(wait) if wait.is_zero() => match self.save().await {
                     Ok(()) => continue,
                     Err(error) => {
                         let dir = self.dir.display();
                         tracing::error!(%error, %dir, "could not save a snapshot");
-                        CHECK
+                        POLL_INTERVAL
                     }
                 },
-                Some(wait) => wait.min(CHECK),
-                None => CHECK,
+                Some(wait) => wait.min(POLL_INTERVAL),
+                None => POLL_INTERVAL,
             };
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
                 () = tokio::time::sleep(wait) => {}
-                () = cluster_change(&mut commits) => {}
+                () = wait_for_cluster_change(&mut commits) => {}
             }
         }
     }
 
     /// Time until the next snapshot; `None` if none are to be kept.
-    async fn due(&self, begun: SystemTime) -> Option<Duration> {
+    async fn next_delay(&self, started_at: SystemTime) -> Option<Duration> {
         let view = self.replica.store().view();
         let settings = view.cluster()?.spec.as_ref()?.auto_snapshots.as_ref();
         let (interval, _) = policy(settings);
@@ -81,37 +81,37 @@ impl Backup {
             return None;
         }
         let now = self.clock.now();
-        let newest = newest(self.dir.clone()).await;
+        let newest = latest_snapshot(self.dir.clone()).await;
         if newest.as_ref().is_some_and(|n| n.index == view.version()) {
-            return Some(CHECK.min(interval));
+            return Some(POLL_INTERVAL.min(interval));
         }
-        let at = match newest {
+        let due_at = match newest {
             Some(newest) => saved_at(&newest) + interval,
-            None => begun + interval.min(FIRST),
+            None => started_at + interval.min(INITIAL_DELAY),
         };
         // A snapshot from the future, after the clock was set back, does not delay the next one.
-        Some(at.duration_since(now).unwrap_or_default().min(interval))
+        Some(due_at.duration_since(now).unwrap_or_default().min(interval))
     }
 
     async fn save(&self) -> Result<(), ArchiveError> {
         let view = self.replica.store().view();
-        let key = ManagerKeys::of(&view).and_then(|c| c.recovery_key);
+        let key = ManagerKeys::from_view(&view).and_then(|c| c.recovery_key);
         let key = key.ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
         let settings = view.cluster().and_then(|c| c.spec.as_ref()?.auto_snapshots.as_ref());
         let (_, keep) = policy(settings);
-        let cover = self.replica.cover(&view, nanos_of(self.clock.now()));
+        let metadata = self.replica.archive_meta(&view, unix_nanos(self.clock.now()));
         let dir = self.dir.clone();
         let work = move || {
-            let path = write(&dir, &view, &cover, &key)?;
+            let path = write(&dir, &view, &metadata, &key)?;
             tracing::info!(path = %path.display(), index = view.version(), "saved a snapshot");
             Ok(prune(&dir, keep as usize)?)
         };
-        let died = |e| ArchiveError::Io(io::Error::other(e));
-        tokio::task::spawn_blocking(work).await.map_err(died)?
+        let join_error = |e| ArchiveError::Io(io::Error::other(e));
+        tokio::task::spawn_blocking(work).await.map_err(join_error)?
     }
 }
 
-async fn newest(dir: PathBuf) -> Option<SnapshotFile> {
+async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
     let listing = tokio::task::spawn_blocking(move || list(&dir)).await;
     listing.ok()?.ok()?.into_iter().next()
 }
@@ -131,12 +131,12 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        let Some((seconds, index)) = name.to_str().and_then(parse) else { continue };
+        let Some((seconds, index)) = name.to_str().and_then(parse_file_name) else { continue };
         files.push(SnapshotFile {
             path: entry.path().display().to_string(),
             index,
             saved_at: Some(time::from_nanos(seconds.saturating_mul(1_000_000_000))),
-            bytes: entry.metadata()?.len(),
+            size_bytes: entry.metadata()?.len(),
         });
     }
     let order = |file: &SnapshotFile| (file.index, file.saved_at.map(|at| at.seconds));
@@ -145,11 +145,11 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
 }
 
 /// Names sort by time.
-fn name(seconds: i64, index: u64) -> String {
+fn file_name(seconds: i64, index: u64) -> String {
     format!("{PREFIX}{seconds:012}-{index}{SUFFIX}")
 }
 
-fn parse(name: &str) -> Option<(i64, u64)> {
+fn parse_file_name(name: &str) -> Option<(i64, u64)> {
     let middle = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
     let (seconds, index) = middle.split_once('-')?;
     Some((seconds.parse().ok()?, index.parse().ok()?))
@@ -159,18 +159,18 @@ fn parse(name: &str) -> Option<(i64, u64)> {
 fn write(
     dir: &Path,
     view: &View,
-    cover: &ArchiveCover,
+    metadata: &ArchiveMeta,
     key: &RecoveryKey,
 ) -> Result<PathBuf, ArchiveError> {
-    let full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
-    swarm_room::check(dir, Level::Short).map_err(full)?;
+    let storage_full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
+    swarm_disk::check(dir, Level::Critical).map_err(storage_full)?;
     fs::create_dir_all(dir)?;
-    let path = dir.join(name(cover.saved_at_ns.div_euclid(1_000_000_000), view.version()));
+    let path = dir.join(file_name(metadata.saved_at_ns.div_euclid(1_000_000_000), view.version()));
     // The temporary name is always the same, so the next attempt reuses what a crash has left.
-    let newest = dir.join("newest");
-    swarm_room::replace(&newest, 0o600, |file| {
+    let temp_path = dir.join("newest");
+    swarm_disk::write_atomic_with(&temp_path, 0o600, |file| {
         let mut file = io::BufWriter::new(file);
-        write_archive(view, cover, key.bytes(), |piece| file.write_all(piece)).map_err(
+        write_archive(view, metadata, key.bytes(), |chunk| file.write_all(chunk)).map_err(
             |error| match error {
                 ArchiveError::Io(error) => error,
                 other => io::Error::other(other),
@@ -178,7 +178,7 @@ fn write(
         )?;
         file.flush()
     })?;
-    swarm_room::rename(&newest, &path)?;
+    swarm_disk::rename(&temp_path, &path)?;
     Ok(path)
 }
 
@@ -191,14 +191,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_are_listed_newest_first_and_the_oldest_go() {
+    fn lists_newest_first_and_prunes_oldest() {
         let dir = tempfile::tempdir().unwrap();
         assert!(list(&dir.path().join("none")).unwrap().is_empty());
         let key = RecoveryKey::generate().unwrap();
         for seconds in [100, 300, 200] {
-            let cover =
-                ArchiveCover { saved_at_ns: seconds * 1_000_000_000, ..ArchiveCover::default() };
-            write(dir.path(), &View::default(), &cover, &key).unwrap();
+            let metadata =
+                ArchiveMeta { saved_at_ns: seconds * 1_000_000_000, ..ArchiveMeta::default() };
+            write(dir.path(), &View::default(), &metadata, &key).unwrap();
         }
         fs::write(dir.path().join("mine"), "x").unwrap();
         let seconds = |dir: &Path| -> Vec<i64> {
@@ -211,8 +211,8 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_are_not_given_are_the_defaults_and_none_is_off() {
-        assert_eq!(policy(None), (INTERVAL, KEEP));
+    fn policy_applies_defaults_and_zero_disables() {
+        assert_eq!(policy(None), (DEFAULT_INTERVAL, DEFAULT_RETENTION));
         let off = AutoSnapshots { interval: Some(time::to_proto(Duration::ZERO)), keep: 3 };
         assert_eq!(policy(Some(&off)), (Duration::ZERO, 3));
     }

@@ -7,7 +7,7 @@ use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
 use tonic::{Request, Response, Status};
 
-use crate::audit::{PAGE, Recorder};
+use crate::audit::{MAX_BATCH_SIZE, Recorder};
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
@@ -23,18 +23,18 @@ pub struct AuditService {
 
 #[tonic::async_trait]
 impl audit_server::Audit for AuditService {
-    async fn list_deeds(
+    async fn list_audit_events(
         &self,
-        request: Request<ListDeedsRequest>,
-    ) -> Result<Response<ListDeedsResponse>, Status> {
+        request: Request<ListAuditEventsRequest>,
+    ) -> Result<Response<ListAuditEventsResponse>, Status> {
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
         Ok(Response::new(list(&self.store.view(), request.get_ref())))
     }
 
-    async fn report_deeds(
+    async fn report_audit_events(
         &self,
-        request: Request<ReportDeedsRequest>,
-    ) -> Result<Response<ReportDeedsResponse>, Status> {
+        request: Request<ReportAuditEventsRequest>,
+    ) -> Result<Response<ReportAuditEventsResponse>, Status> {
         let node_id = calling_node(&request)?;
         let view = self.store.view();
         let node = view.get::<Node>(&node_id).ok_or(ApiError::NodeRemoved(node_id))?;
@@ -43,24 +43,29 @@ impl audit_server::Audit for AuditService {
         let is_manager = matches!(caller, Some(Caller::Node { role: NodeRole::Manager, .. }))
             && node.role() == NodeRole::Manager;
         let report = request.into_inner();
-        if report.deeds.len() > PAGE {
-            return Err(Status::invalid_argument(format!("a report has at most {PAGE} events")));
+        if report.events.len() > MAX_BATCH_SIZE {
+            return Err(Status::invalid_argument(format!(
+                "a report has at most {MAX_BATCH_SIZE} events"
+            )));
         }
         if is_manager {
-            report.deeds.into_iter().for_each(|event| self.recorder.note(complete(node, event)));
-            self.recorder.note_lost(report.lost);
+            report
+                .events
+                .into_iter()
+                .for_each(|event| self.recorder.record(fill_defaults(node, event)));
+            self.recorder.record_dropped(report.dropped);
         } else {
             let events = attribute(node, report, self.clock.now_nanos());
             if !self.recorder.accept_report(&node.id, events) {
                 return Err(Status::resource_exhausted("the audit queue is full: retry later"));
             }
         }
-        Ok(Response::new(ReportDeedsResponse {}))
+        Ok(Response::new(ReportAuditEventsResponse {}))
     }
 }
 
 /// Fills in the node and the user that the reporting node left empty. Users of its sockets have no name but root.
-fn complete(node: &Node, mut event: Deed) -> Deed {
+fn fill_defaults(node: &Node, mut event: AuditEvent) -> AuditEvent {
     if event.node.is_empty() {
         node.trusted_name().clone_into(&mut event.node);
     }
@@ -71,43 +76,44 @@ fn complete(node: &Node, mut event: Deed) -> Deed {
 }
 
 /// Returns a worker's events, attributed to that worker regardless of their content.
-fn attribute(worker: &Node, report: ReportDeedsRequest, now: i64) -> Vec<Deed> {
+fn attribute(worker: &Node, report: ReportAuditEventsRequest, now: i64) -> Vec<AuditEvent> {
     // An event instead of the log's own counter, which does not identify the node.
-    let overflow = (report.lost > 0).then(|| Deed {
+    let overflow = (report.dropped > 0).then(|| AuditEvent {
         action: "drop_audit_events".into(),
         outcome: UNKNOWN.into(),
-        times: u32::try_from(report.lost).unwrap_or(u32::MAX),
-        ..Deed::default()
+        count: u32::try_from(report.dropped).unwrap_or(u32::MAX),
+        ..AuditEvent::default()
     });
-    let attribute = |mut event: Deed| {
+    let attribute = |mut event: AuditEvent| {
         event.node.clear();
         // Client names have no `@`: this would be root on another node, or another node itself.
         if event.user.contains('@') {
             event.user.clear();
         }
-        event.at = Some(from_nanos(event.at.as_ref().map_or(now, to_nanos).clamp(0, now.max(0))));
-        complete(worker, event)
+        event.timestamp =
+            Some(from_nanos(event.timestamp.as_ref().map_or(now, to_nanos).clamp(0, now.max(0))));
+        fill_defaults(worker, event)
     };
-    report.deeds.into_iter().chain(overflow).map(attribute).collect()
+    report.events.into_iter().chain(overflow).map(attribute).collect()
 }
 
-fn list(view: &View, request: &ListDeedsRequest) -> ListDeedsResponse {
+fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsResponse {
     let since = request.since.as_ref().map_or(i64::MIN, to_nanos);
-    let is_wanted = |deed: &&Deed| {
-        deed.at.as_ref().map_or(0, to_nanos) > since
-            && (request.user.is_empty() || deed.user == request.user)
-            && deed.object.contains(&request.object)
+    let is_match = |event: &&AuditEvent| {
+        event.timestamp.as_ref().map_or(0, to_nanos) > since
+            && (request.user.is_empty() || event.user == request.user)
+            && event.object.contains(&request.object)
     };
-    let (mut deeds, mut lost, mut newest) = (Vec::new(), 0, request.after.clone());
-    for page in view.all::<AuditPage>().filter(|page| page.id > request.after) {
-        newest.clone_from(&page.id);
-        let before = deeds.len();
-        deeds.extend(page.deeds.iter().filter(is_wanted).cloned());
-        if deeds.len() > before {
-            lost += page.lost;
+    let (mut events, mut dropped, mut cursor) = (Vec::new(), 0, request.after.clone());
+    for batch in view.all::<AuditBatch>().filter(|batch| batch.id > request.after) {
+        cursor.clone_from(&batch.id);
+        let before = events.len();
+        events.extend(batch.events.iter().filter(is_match).cloned());
+        if events.len() > before {
+            dropped += batch.dropped;
         }
     }
     // Nodes tell of theirs a moment later than managers.
-    deeds.sort_by_key(|deed| deed.at.as_ref().map_or(0, to_nanos));
-    ListDeedsResponse { deeds, lost, newest }
+    events.sort_by_key(|event| event.timestamp.as_ref().map_or(0, to_nanos));
+    ListAuditEventsResponse { events, dropped, cursor }
 }

@@ -10,8 +10,8 @@ use swarm_raft_store::LogLimits;
 use super::context::{ControlContext, stored_cluster};
 use super::redact;
 use crate::error::ApiError;
+use crate::feature_gate::require_support;
 use crate::identity::tunnel_secret;
-use crate::level::refuse_lost;
 
 pub mod keys;
 pub mod root_ca;
@@ -28,7 +28,7 @@ const CERT_EXPIRY_RANGE: std::ops::RangeInclusive<Duration> =
 const MAX_MANAGERS: u64 = 31;
 
 /// A host needs this long to start again, and must not find itself replaced.
-const MIN_SPARE_AFTER: Duration = Duration::from_secs(10);
+const MIN_REPLACE_AFTER: Duration = Duration::from_secs(10);
 
 /// With a shorter period a busy node would count as down.
 const HEARTBEAT_RANGE: std::ops::RangeInclusive<Duration> =
@@ -48,26 +48,26 @@ pub async fn update(
     request: UpdateClusterRequest,
 ) -> Result<UpdateClusterResponse, ApiError> {
     if let Some(spec) = &request.spec {
-        check(spec)?;
+        validate_spec(spec)?;
     }
     let cluster = context
-        .change(NAME, |tx| {
+        .update_object(NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
             let id = cluster.id.clone();
             if let Some(spec) = &request.spec {
                 let before = cluster.spec.as_ref().map_or(Userns::Default, |s| s.default_userns());
                 if spec.default_userns() != before {
-                    refuse_lost(tx.view(), std::iter::once(&level::USERNS))?;
+                    require_support(tx.view(), std::iter::once(&feature_gate::USERNS))?;
                 }
                 if spec.default_docker_socket() != DockerSocket::Default {
-                    refuse_lost(tx.view(), std::iter::once(&level::DOCKER_SOCKET))?;
+                    require_support(tx.view(), std::iter::once(&feature_gate::DOCKER_SOCKET))?;
                 }
                 if spec.forbid_host_access {
-                    refuse_lost(tx.view(), std::iter::once(&level::HOST_ACCESS))?;
+                    require_support(tx.view(), std::iter::once(&feature_gate::HOST_ACCESS))?;
                 }
                 cluster.spec = Some(spec.clone());
             }
-            rotate(&mut cluster, &request)?;
+            rotate_join_tokens(&mut cluster, &request)?;
             keys::rotate(&mut cluster, &request)?;
             if request.rotate_tunnel_secret {
                 tunnel_secret::rotate(&mut cluster, context.clock.now(), rand::random());
@@ -80,11 +80,11 @@ pub async fn update(
     Ok(UpdateClusterResponse { cluster: Some(redact::cluster(cluster, context.client.as_ref())) })
 }
 
-fn check(spec: &ClusterSpec) -> Result<(), ApiError> {
+fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
     if name != NAME {
-        let text = format!("the swarm's name must be \"{NAME}\", not \"{name}\"");
-        return Err(ApiError::Invalid(text));
+        let message = format!("the swarm's name must be \"{NAME}\", not \"{name}\"");
+        return Err(ApiError::Invalid(message));
     }
     let expiry = spec.node_cert_expiry.as_ref().map(to_std);
     if let Some(expiry) = expiry.filter(|e| !CERT_EXPIRY_RANGE.contains(e)) {
@@ -96,27 +96,27 @@ fn check(spec: &ClusterSpec) -> Result<(), ApiError> {
             duration::format(*CERT_EXPIRY_RANGE.end())
         )));
     }
-    for (what, entries) in [
+    for (field, entries) in [
         ("snapshot interval", spec.snapshot_interval),
-        ("log entries for slow followers", spec.log_entries_kept),
+        ("log entries for slow followers", spec.log_entries_for_slow_followers),
     ] {
-        if entries > LogLimits::MOST_KEPT {
-            let most = LogLimits::MOST_KEPT;
-            let text = format!("{what}: {entries} is out of range, want at most {most} entries");
-            return Err(ApiError::Invalid(text));
+        if entries > LogLimits::MAX_RETAINED {
+            let max = LogLimits::MAX_RETAINED;
+            let message = format!("{field}: {entries} is out of range, want at most {max} entries");
+            return Err(ApiError::Invalid(message));
         }
     }
     keys::check_auto_snapshots(spec)?;
-    if spec.spare_managers > MAX_MANAGERS {
-        let have = spec.spare_managers;
-        let text = format!("spare managers: {have} is out of range, want 0 to {MAX_MANAGERS}");
-        return Err(ApiError::Invalid(text));
+    if spec.target_manager_count > MAX_MANAGERS {
+        let count = spec.target_manager_count;
+        let message = format!("spare managers: {count} is out of range, want 0 to {MAX_MANAGERS}");
+        return Err(ApiError::Invalid(message));
     }
-    let spare_after = spec.spare_after.as_ref().map(to_std);
-    if let Some(after) = spare_after.filter(|a| *a < MIN_SPARE_AFTER) {
+    let replace_after = spec.manager_replace_after.as_ref().map(to_std);
+    if let Some(after) = replace_after.filter(|a| *a < MIN_REPLACE_AFTER) {
         return Err(ApiError::Invalid(format!(
             "a manager must be silent for at least {} before it is replaced, not {}",
-            duration::format(MIN_SPARE_AFTER),
+            duration::format(MIN_REPLACE_AFTER),
             duration::format(after)
         )));
     }
@@ -133,11 +133,14 @@ fn check(spec: &ClusterSpec) -> Result<(), ApiError> {
 }
 
 /// Makes new join tokens. Nodes that have joined are not affected.
-fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(), ApiError> {
+fn rotate_join_tokens(
+    cluster: &mut Cluster,
+    request: &UpdateClusterRequest,
+) -> Result<(), ApiError> {
     if !request.rotate_worker_token && !request.rotate_manager_token {
         return Ok(());
     }
-    let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::preparing)?;
+    let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let root = Root::from_pem(&root_ca.certificate_pem, None)
         .map_err(|error| ApiError::Internal(error.to_string()))?;
     let token = || JoinToken::generate(&root, &mut rand::rng()).to_string();

@@ -12,8 +12,8 @@ pub async fn create(
     request: CreateConfigRequest,
 ) -> Result<CreateConfigResponse, ApiError> {
     let spec = request.spec;
-    let make = |id| Config { id, spec, ..Config::default() };
-    let config = secret_config::create(context, make).await?;
+    let build = |id| Config { id, spec, ..Config::default() };
+    let config = secret_config::create(context, build).await?;
     Ok(CreateConfigResponse { config: Some(config) })
 }
 
@@ -21,10 +21,10 @@ pub async fn list(
     context: &ControlContext,
     request: ListConfigsRequest,
 ) -> Result<ListConfigsResponse, ApiError> {
-    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::Filter::new(request.filters.as_ref())?;
     let view = context.view().await?;
-    let shown = |s: &&Config| wanted.passes(*s, &[s.name()]);
-    let configs = view.all::<Config>().filter(shown).cloned().collect();
+    let is_match = |s: &&Config| filter.matches(*s, &[s.name()]);
+    let configs = view.all::<Config>().filter(is_match).cloned().collect();
     Ok(ListConfigsResponse { configs })
 }
 
@@ -42,9 +42,9 @@ pub async fn update(
     request: UpdateConfigRequest,
 ) -> Result<UpdateConfigResponse, ApiError> {
     let spec = request.spec;
-    let wanted = spec.map(|spec| Config { spec: Some(spec), ..Config::default() });
+    let desired = spec.map(|spec| Config { spec: Some(spec), ..Config::default() });
     let config =
-        secret_config::update(context, &request.config_id, request.version, wanted).await?;
+        secret_config::update(context, &request.config_id, request.version, desired).await?;
     Ok(UpdateConfigResponse { config: Some(config) })
 }
 

@@ -18,7 +18,7 @@ use crate::reconcile;
 mod apply;
 mod no_tasks;
 
-use apply::{Affected, Applied, apply, required};
+use apply::{Affected, ApplyResult, apply, require_change};
 
 /// Simulations at a time: each keeps a processor busy, and the leader has other work.
 static SIMULATIONS: Semaphore = Semaphore::const_new(2);
@@ -31,39 +31,41 @@ pub async fn explain(
     let view = context.view().await?;
     let now = context.clock.now_nanos();
     let (service, task) = service_or_task(&view, &request.reference)?;
-    let verdicts = reconcile::explain(&view, service, task, now);
+    let fits = reconcile::explain(&view, service, task, now);
     let tasks = match task {
         Some(task) => vec![task.clone()],
-        None => present(&view, &service.id).into_values().cloned().collect(),
+        None => current_tasks(&view, &service.id).into_values().cloned().collect(),
     };
-    let verdict = |verdict: swarm_scheduler::Verdict| NodeVerdict {
-        hostname: hostname(&view, &verdict.node_id),
-        home: verdict.home,
-        node_id: verdict.node_id,
-        obstacles: verdict.obstacles,
-        choice: verdict.choice as u64,
-        tasks_of_service: verdict.of_service as u64,
-        tasks: verdict.total as u64,
-        failures: verdict.faults as u64,
+    let fit = |fit: swarm_scheduler::NodeFit| NodeFit {
+        hostname: hostname(&view, &fit.node_id),
+        has_volumes: fit.has_volumes,
+        node_id: fit.node_id,
+        failed_filters: fit.failed_filters,
+        rank: fit.rank as u64,
+        service_tasks: fit.service_tasks as u64,
+        total_tasks: fit.total_tasks as u64,
+        recent_failures: fit.recent_failures as u64,
     };
     let last_failure = last_failure(&view, &service.id, &tasks);
-    let idle = if tasks.is_empty() { no_tasks::reason(&view, service, now) } else { String::new() };
+    let no_tasks_reason =
+        if tasks.is_empty() { no_tasks::reason(&view, service, now) } else { String::new() };
     Ok(ExplainPlacementResponse {
         service: Some(redact::service(service.clone())),
         tasks,
-        nodes: verdicts.into_iter().map(verdict).collect(),
-        idle,
+        nodes: fits.into_iter().map(fit).collect(),
+        no_tasks_reason,
         last_failure,
     })
 }
 
 /// Why the last task failed that one of these replaces. Empty if all of these have run.
 fn last_failure(view: &View, service_id: &str, tasks: &[Task]) -> String {
-    let waits = |task: &&Task| task.crashes > 0 && task.state() < TaskState::Running;
-    let places: BTreeSet<String> = tasks.iter().filter(waits).map(Task::slot_name).collect();
+    let is_retrying =
+        |task: &&Task| task.consecutive_failures > 0 && task.state() < TaskState::Running;
+    let slots: BTreeSet<String> = tasks.iter().filter(is_retrying).map(Task::slot_name).collect();
     let failed = view.tasks_of_service(service_id).filter(|task| {
         let is_failed = matches!(task.state(), TaskState::Failed | TaskState::Rejected);
-        is_failed && places.contains(&task.slot_name())
+        is_failed && slots.contains(&task.slot_name())
     });
     let last = failed.max_by_key(|task| task.created_index());
     last.and_then(|task| task.status.as_ref()).map(|s| s.err.clone()).unwrap_or_default()
@@ -76,15 +78,15 @@ pub async fn simulate(
 ) -> Result<SimulateChangeResponse, ApiError> {
     let before = context.view().await?;
     let simulated = context.simulated(&before);
-    let applied = apply(&simulated, required(request.change)?).await?;
-    let Applied { affected, unchanged_services } = applied;
+    let applied = apply(&simulated, require_change(request.change)?).await?;
+    let ApplyResult { affected, unchanged_services } = applied;
     if request.validate_only {
         return Ok(SimulateChangeResponse { unchanged_services, ..Default::default() });
     }
     if let Affected::Node(id) = &affected
-        && !has_majority_without(&before, id)
+        && !has_quorum_without(&before, id)
     {
-        return Ok(without_majority(&before, id));
+        return Ok(quorum_loss_response(&before, id));
     }
     // It fails only if it were closed, which nobody does.
     let permit = SIMULATIONS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
@@ -93,32 +95,32 @@ pub async fn simulate(
     let cancel = CancellationToken::new();
     // This future is dropped when the client disconnects; the blocking thread is not.
     let _cancel_on_drop = cancel.clone().drop_guard();
-    let at_rest = swarm_budget::spawn_blocking(move || {
+    let converged = swarm_budget::spawn_blocking(move || {
         let _permit = permit;
         futures::executor::block_on(reconcile::simulate(&store, now, &cancel))
     });
-    let at_rest =
-        at_rest.await.map_err(|e| ApiError::Internal(format!("the simulation ended: {e}")))?;
-    let at_rest = at_rest.map_err(|e| ApiError::Internal(e.to_string()))?;
+    let converged =
+        converged.await.map_err(|e| ApiError::Internal(format!("the simulation ended: {e}")))?;
+    let converged = converged.map_err(|e| ApiError::Internal(e.to_string()))?;
     let after = simulated.store.view();
-    let mut answer = compare(&before, &after, &affected);
+    let mut response = compare(&before, &after, &affected);
     if let Affected::Services(ids) = &affected {
-        answer.slots.extend(ids.iter().filter_map(|id| idle(&before, &after, id, now)));
+        response.slots.extend(ids.iter().filter_map(|id| idle_slot(&before, &after, id, now)));
     }
-    answer.unfinished = !at_rest;
-    answer.unchanged_services = unchanged_services;
-    Ok(answer)
+    response.incomplete = !converged;
+    response.unchanged_services = unchanged_services;
+    Ok(response)
 }
 
 /// Whether enough managers are left to decide anything once this node is lost.
-fn has_majority_without(view: &View, node_id: &str) -> bool {
+fn has_quorum_without(view: &View, node_id: &str) -> bool {
     let managers = || view.all::<Node>().filter(|n| n.role() == NodeRole::Manager);
-    let left = managers().filter(|n| n.id != node_id && !n.is_down()).count();
-    managers().all(|n| n.id != node_id) || left >= quorum(managers().count())
+    let remaining = managers().filter(|n| n.id != node_id && !n.is_down()).count();
+    managers().all(|n| n.id != node_id) || remaining >= quorum(managers().count())
 }
 
 /// What becomes of a lost node's tasks if nobody can decide about them.
-fn without_majority(view: &View, node_id: &str) -> SimulateChangeResponse {
+fn quorum_loss_response(view: &View, node_id: &str) -> SimulateChangeResponse {
     let tasks = view.tasks_of_node(node_id).filter(|t| is_live(t) && !t.is_terminal());
     let slot = |task: &Task| SimulatedSlot {
         name: task.slot_name(),
@@ -131,7 +133,7 @@ fn without_majority(view: &View, node_id: &str) -> SimulateChangeResponse {
 
 /// Lists the slots whose task would change.
 fn compare(before: &View, after: &View, affected: &Affected) -> SimulateChangeResponse {
-    let mut answer = SimulateChangeResponse::default();
+    let mut response = SimulateChangeResponse::default();
     let services: Vec<String> = match affected {
         Affected::Services(ids) => ids.clone(),
         Affected::Node(id) => {
@@ -142,42 +144,44 @@ fn compare(before: &View, after: &View, affected: &Affected) -> SimulateChangeRe
         }
     };
     for service in &services {
-        let (had, has) = (live(before, service), live(after, service));
-        let names: std::collections::BTreeSet<&String> = had.keys().chain(has.keys()).collect();
+        let (old_tasks, new_tasks) = (live_tasks(before, service), live_tasks(after, service));
+        let names: std::collections::BTreeSet<&String> =
+            old_tasks.keys().chain(new_tasks.keys()).collect();
         for name in names {
-            let (old, new) = (had.get(name).copied(), has.get(name).copied());
+            let (old, new) = (old_tasks.get(name).copied(), new_tasks.get(name).copied());
             let is_affected = match affected {
                 Affected::Services(_) => true,
                 Affected::Node(id) => old.is_some_and(|t| t.node_id == *id),
             };
             if is_affected {
-                match slot(before, after, name, (old, new)) {
-                    Some(slot) => answer.slots.push(slot),
-                    None => answer.unchanged += 1,
+                match diff_slot(before, after, name, (old, new)) {
+                    Some(slot) => response.slots.push(slot),
+                    None => response.unchanged += 1,
                 }
             }
         }
     }
-    answer
+    response
 }
 
 /// Explains why a service has no tasks before and after the change.
-fn idle(before: &View, after: &View, service_id: &str, now: i64) -> Option<SimulatedSlot> {
+fn idle_slot(before: &View, after: &View, service_id: &str, now: i64) -> Option<SimulatedSlot> {
     let service = after.get::<Service>(service_id)?;
-    let is_idle = live(before, service_id).is_empty() && live(after, service_id).is_empty();
+    let is_idle =
+        live_tasks(before, service_id).is_empty() && live_tasks(after, service_id).is_empty();
     let reason = no_tasks::reason(after, service, now);
     let name = service.name().to_owned();
     is_idle.then(|| SimulatedSlot { name, reason, ..SimulatedSlot::default() })
 }
 
 /// What would become of a slot; `None` if it stays as it is.
-fn slot(
+fn diff_slot(
     before: &View,
     after: &View,
     name: &str,
     (old, new): (Option<&Task>, Option<&Task>),
 ) -> Option<SimulatedSlot> {
-    let lost = |t: &Task| after.get::<Node>(&t.node_id).is_some_and(Node::is_down);
+    let is_node_down = |t: &Task| after.get::<Node>(&t.node_id).is_some_and(Node::is_down);
     let (node_after, reason) = match new {
         None => ("", "nothing replaces it".to_owned()),
         Some(task) if task.node_id.is_empty() || task.state() < TaskState::Assigned => {
@@ -187,10 +191,12 @@ fn slot(
         Some(task) if task.is_terminal() && old.is_some_and(|old| old.id == task.id) => {
             return None;
         }
-        Some(task) if lost(task) => ("", "it belongs to this node, and returns with it".to_owned()),
+        Some(task) if is_node_down(task) => {
+            ("", "it belongs to this node, and returns with it".to_owned())
+        }
         Some(task) if old.is_some_and(|old| old.id == task.id) => return None,
-        Some(task) if !task.waits_because.is_empty() => {
-            (task.node_id.as_str(), format!("stop-first: {}", task.waits_because))
+        Some(task) if !task.stop_first_reason.is_empty() => {
+            (task.node_id.as_str(), format!("stop-first: {}", task.stop_first_reason))
         }
         Some(task) => (task.node_id.as_str(), String::new()),
     };
@@ -203,19 +209,19 @@ fn slot(
 }
 
 /// The task of each slot by its name: the running one, if an update has made a second.
-fn live<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
-    let mut tasks = present(view, service_id);
+fn live_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
+    let mut tasks = current_tasks(view, service_id);
     tasks.retain(|_, task| is_live(task));
     tasks
 }
 
 /// As [`live`], but slots without such a task show the last one that ended by itself.
-fn present<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
-    let shown = |t: &&Task| {
+fn current_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
+    let is_current = |t: &&Task| {
         let failed = t.is_terminal() && t.state() != TaskState::Shutdown;
         is_live(t) || (failed && t.desired_state() < TaskState::Remove)
     };
-    let mut tasks: Vec<&Task> = view.tasks_of_service(service_id).filter(shown).collect();
+    let mut tasks: Vec<&Task> = view.tasks_of_service(service_id).filter(is_current).collect();
     // Of two tasks with one name, the later one in this order is kept.
     tasks.sort_by_key(|t| (is_live(t), t.state() == TaskState::Running, t.created_index()));
     tasks.into_iter().map(|task| (task.slot_name(), task)).collect()

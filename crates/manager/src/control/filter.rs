@@ -12,11 +12,11 @@ use crate::error::ApiError;
 pub const MAX_VALUES: usize = 4096;
 
 /// Rejects a request with more than `max` entries in the list `what`.
-pub fn check_count(what: &str, count: usize, max: usize) -> Result<(), ApiError> {
+pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), ApiError> {
     if count <= max {
         return Ok(());
     }
-    Err(ApiError::Invalid(format!("the request has {count} {what}, at most {max} are allowed")))
+    Err(ApiError::Invalid(format!("the request has {count} {field}, at most {max} are allowed")))
 }
 
 /// A compiled filter. Every key must match; several ids or names are alternatives, and all labels must match.
@@ -51,12 +51,12 @@ impl<'a> Filter<'a> {
     }
 
     /// Returns whether `object`, which has these names, passes.
-    pub fn passes<T: Stored>(&self, object: &T, names: &[&str]) -> bool {
-        self.passes_with(object.id(), names, object.labels())
+    pub fn matches<T: Stored>(&self, object: &T, names: &[&str]) -> bool {
+        self.matches_fields(object.id(), names, object.labels())
     }
 
     /// Returns whether an object with this id, these names and these labels passes.
-    pub fn passes_with(
+    pub fn matches_fields(
         &self,
         id: &str,
         names: &[&str],
@@ -82,16 +82,16 @@ impl<'a> Prefixes<'a> {
     }
 
     /// Returns whether there are no prefixes, or `text` starts with one.
-    fn allows(&self, text: &str) -> bool {
-        let before = &self.0[..self.0.partition_point(|prefix| *prefix <= text)];
-        self.0.is_empty() || before.last().is_some_and(|prefix| text.starts_with(prefix))
+    fn allows(&self, value: &str) -> bool {
+        let before = &self.0[..self.0.partition_point(|prefix| *prefix <= value)];
+        self.0.is_empty() || before.last().is_some_and(|prefix| value.starts_with(prefix))
     }
 }
 
 /// An empty value asks only whether the key exists.
 fn has_label(labels: Option<&BTreeMap<String, String>>, key: &str, value: &str) -> bool {
-    let found = labels.and_then(|labels| labels.get(key));
-    found.is_some_and(|v| value.is_empty() || v == value)
+    let actual = labels.and_then(|labels| labels.get(key));
+    actual.is_some_and(|v| value.is_empty() || v == value)
 }
 
 #[cfg(test)]
@@ -107,18 +107,18 @@ mod tests {
         Secret { id: "abc".into(), spec, ..Secret::default() }
     }
 
-    fn shown(filters: Filters) -> bool {
-        Filter::new(Some(&filters)).unwrap().passes(&secret(), &["password"])
+    fn is_match(filters: Filters) -> bool {
+        Filter::new(Some(&filters)).unwrap().matches(&secret(), &["password"])
     }
 
     proptest::proptest! {
         #[test]
-        fn the_prefix_search_agrees_with_a_scan(
+        fn prefix_search_matches_linear_scan(
             prefixes in proptest::collection::vec("[ab]{0,3}", 1..6),
-            text in "[ab]{0,4}",
+            input in "[ab]{0,4}",
         ) {
-            let expected = prefixes.iter().any(|prefix| text.starts_with(prefix));
-            proptest::prop_assert_eq!(Prefixes::new(&prefixes).allows(&text), expected);
+            let expected = prefixes.iter().any(|prefix| input.starts_with(prefix));
+            proptest::prop_assert_eq!(Prefixes::new(&prefixes).allows(&input), expected);
         }
     }
 
@@ -132,21 +132,21 @@ mod tests {
     #[test]
     fn all_keys_must_match_and_values_of_one_key_are_alternatives() {
         let ids = vec!["x".to_owned(), "ab".to_owned()];
-        assert!(shown(Filters { ids: ids.clone(), ..Filters::default() }));
-        assert!(!shown(Filters { ids, names: vec!["other".into()], ..Filters::default() }));
-        assert!(shown(Filters { name_prefixes: vec!["pass".into()], ..Filters::default() }));
-        assert!(!shown(Filters { names: vec!["pass".into()], ..Filters::default() }));
+        assert!(is_match(Filters { ids: ids.clone(), ..Filters::default() }));
+        assert!(!is_match(Filters { ids, names: vec!["other".into()], ..Filters::default() }));
+        assert!(is_match(Filters { name_prefixes: vec!["pass".into()], ..Filters::default() }));
+        assert!(!is_match(Filters { names: vec!["pass".into()], ..Filters::default() }));
     }
 
     #[test]
-    fn a_label_filter_without_value_asks_for_the_key() {
+    fn empty_label_value_matches_key() {
         let labels = |k: &str, v: &str| Filters {
             labels: [(k.to_owned(), v.to_owned())].into(),
             ..Filters::default()
         };
-        assert!(shown(labels("tier", "")));
-        assert!(shown(labels("tier", "db")));
-        assert!(!shown(labels("tier", "web")));
-        assert!(!shown(labels("zone", "")));
+        assert!(is_match(labels("tier", "")));
+        assert!(is_match(labels("tier", "db")));
+        assert!(!is_match(labels("tier", "web")));
+        assert!(!is_match(labels("zone", "")));
     }
 }

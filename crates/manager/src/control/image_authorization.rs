@@ -26,13 +26,13 @@ fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResp
     let task = view.get::<Task>(&request.task_id).filter(|task| {
         task.node_id == request.node_id
             && view.get::<Node>(&task.node_id).is_some()
-            && task.is_wanted()
+            && task.should_run()
             && !task.is_terminal()
             && task.container().is_some_and(|container| container.image == request.reference)
     });
     task.map_or_else(AuthorizeImageResponse::default, |task| AuthorizeImageResponse {
         allowed: true,
         access: task.image_access,
-        stack: stack::of(task.service_annotations.as_ref()).to_owned(),
+        stack: stack::namespace(task.service_annotations.as_ref()).to_owned(),
     })
 }

@@ -5,39 +5,39 @@ mod local;
 
 use std::collections::BTreeSet;
 
-use swarm_api::level::PENDING_DELETE;
+use swarm_api::feature_gate::PENDING_DELETE;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::context::ControlContext;
-use super::{filter, users};
+use super::{filter, in_use};
 use crate::error::ApiError;
-use crate::level::is_kept;
+use crate::feature_gate::is_supported;
 use crate::reconcile;
 
-pub use ipam::overlapping;
+pub use ipam::find_overlap;
 
 /// Docker's name of the option for the MTU.
-const DOCKERS_MTU: &str = "com.docker.network.driver.mtu";
+const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// The largest packet of IPv4. It must hold the container's packet and all headers around it.
-const LARGEST_PACKET: u32 = 65_535;
+const MAX_PACKET_SIZE: u32 = 65_535;
 
 pub async fn create(
     context: &ControlContext,
     request: CreateNetworkRequest,
 ) -> Result<CreateNetworkResponse, ApiError> {
     let spec = request.spec.ok_or_else(|| ApiError::Invalid("a network needs a spec".into()))?;
-    let spec = checked(spec)?;
+    let spec = validate_spec(spec)?;
     let id = context.new_id(0);
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
     context
         .write_once(|tx| {
-            refuse_conflicts(tx.view(), &network)?;
+            check_conflicts(tx.view(), &network)?;
             Ok(tx.create(network.clone())?)
         })
         .await?;
-    let network: Network = context.written(&id)?;
+    let network: Network = context.read_back(&id)?;
     let warnings = ipam::warnings(&context.store.view(), &network);
     Ok(CreateNetworkResponse { network: Some(network), warnings })
 }
@@ -51,27 +51,27 @@ pub async fn update(
         let id = &request.network_id;
         ApiError::Invalid(format!("the update of network {id} carries no spec"))
     };
-    let wanted = checked(request.spec.clone().ok_or_else(missing)?)?;
+    let new_spec = validate_spec(request.spec.clone().ok_or_else(missing)?)?;
     let network: Network = context
-        .change(&request.network_id, |tx| {
+        .update_object(&request.network_id, |tx| {
             let mut network = tx.view().resolve::<Network>(&request.network_id)?.clone();
             let id = network.id.clone();
             let spec = network.spec.clone().unwrap_or_default();
-            let without = |spec: &NetworkSpec| {
+            let immutable = |spec: &NetworkSpec| {
                 let annotations = spec.annotations.clone().unwrap_or_default();
                 let annotations = Annotations { labels: Default::default(), ..annotations };
                 NetworkSpec { annotations: Some(annotations), ipam: vec![], ..spec.clone() }
             };
-            if without(&spec) != without(&wanted) {
+            if immutable(&spec) != immutable(&new_spec) {
                 let name = network.name();
                 return Err(ApiError::Invalid(format!(
                     "network {name}: only updates to labels, and subnets that grow, are allowed"
                 )));
             }
-            ipam::refuse_shrinking(&network, &wanted)?;
-            network.spec = Some(wanted.clone());
-            ipam::refuse_overlaps(tx.view(), &network)?;
-            ipam::refuse_shared_overlaps(tx.view(), &network)?;
+            ipam::check_not_shrinking(&network, &new_spec)?;
+            network.spec = Some(new_spec.clone());
+            ipam::check_ingress_overlap(tx.view(), &network)?;
+            ipam::check_shared_overlap(tx.view(), &network)?;
             context.expect_version(tx.view(), &mut network, request.version);
             tx.update(network)?;
             Ok(id)
@@ -91,12 +91,12 @@ pub async fn usage(
         "" => None,
         service => Some(view.resolve::<Service>(service)?),
     };
-    let mut wanted = BTreeSet::new();
+    let mut network_ids = BTreeSet::new();
     for network in &request.networks {
-        wanted.insert(view.resolve::<Network>(network)?.id.clone());
+        network_ids.insert(view.resolve::<Network>(network)?.id.clone());
     }
     let mut usage = reconcile::usage(&view, service.map(|s| (s, request.replicas)));
-    usage.networks.retain(|n| wanted.is_empty() || wanted.contains(&n.network_id));
+    usage.networks.retain(|n| network_ids.is_empty() || network_ids.contains(&n.network_id));
     Ok(usage)
 }
 
@@ -104,10 +104,10 @@ pub async fn list(
     context: &ControlContext,
     request: ListNetworksRequest,
 ) -> Result<ListNetworksResponse, ApiError> {
-    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::Filter::new(request.filters.as_ref())?;
     let view = context.view().await?;
-    let shown = |n: &&Network| wanted.passes(*n, &[n.name()]);
-    Ok(ListNetworksResponse { networks: view.all::<Network>().filter(shown).cloned().collect() })
+    let is_match = |n: &&Network| filter.matches(*n, &[n.name()]);
+    Ok(ListNetworksResponse { networks: view.all::<Network>().filter(is_match).cloned().collect() })
 }
 
 pub async fn get(
@@ -126,16 +126,16 @@ pub async fn remove(
 ) -> Result<RemoveNetworkResponse, ApiError> {
     let reference = request.network;
     if name::is_node_network(&reference) {
-        let text = format!("{reference} is a pre-defined network and cannot be removed");
-        return Err(ApiError::Conflict(text));
+        let message = format!("{reference} is a pre-defined network and cannot be removed");
+        return Err(ApiError::Conflict(message));
     }
     context
         .write_once(|tx| {
             let network = tx.view().resolve::<Network>(&reference)?.clone();
-            refuse_use(tx.view(), &network)?;
+            check_not_in_use(tx.view(), &network)?;
             // There can be only one ingress network, so it is deleted at once to make room for the next. Managers of an
             // older release do not know removed networks, and would refuse a new one of the same name.
-            if network.is_ingress() || !is_kept(tx.view(), &PENDING_DELETE) {
+            if network.is_ingress() || !is_supported(tx.view(), &PENDING_DELETE) {
                 Ok(tx.remove::<Network>(&network.id)?)
             } else {
                 Ok(tx.update(Network { pending_delete: true, ..network })?)
@@ -145,9 +145,9 @@ pub async fn remove(
     Ok(RemoveNetworkResponse {})
 }
 
-fn refuse_use(view: &View, network: &Network) -> Result<(), ApiError> {
+fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     if network.is_ingress() {
-        let user = view.all::<Service>().find(|s| s.held_ports().any(PortConfig::is_ingress));
+        let user = view.all::<Service>().find(|s| s.reserved_ports().any(PortConfig::is_ingress));
         return match user {
             None => Ok(()),
             Some(service) => Err(ApiError::Conflict(format!(
@@ -156,8 +156,8 @@ fn refuse_use(view: &View, network: &Network) -> Result<(), ApiError> {
             ))),
         };
     }
-    let held = |spec: &ServiceSpec| spec.networks().iter().any(|n| n.target == network.id);
-    let users = users::services(view.services_using_network(&network.id), view, held);
+    let uses_network = |spec: &ServiceSpec| spec.networks().iter().any(|n| n.target == network.id);
+    let users = in_use::services(view.services_using_network(&network.id), view, uses_network);
     if !users.is_empty() {
         return Err(ApiError::Conflict(format!(
             "network {} is in use by the following service(s): {}",
@@ -165,15 +165,15 @@ fn refuse_use(view: &View, network: &Network) -> Result<(), ApiError> {
             users.join(", ")
         )));
     }
-    if let Some((node, guest)) = users::guests(view, &network.id).next() {
+    if let Some((node, attachment)) = in_use::attached_containers(view, &network.id).next() {
         return Err(ApiError::Conflict(format!(
             "network {} is in use by container {} on node {}",
             network.name(),
-            guest.name,
+            attachment.name,
             node.hostname()
         )));
     }
-    let Some(task) = users::connected_tasks(view, &network.id).next() else { return Ok(()) };
+    let Some(task) = in_use::connected_tasks(view, &network.id).next() else { return Ok(()) };
     let (name, slot) = (network.name(), task.slot_name());
     Err(ApiError::Conflict(format!(
         "network {name} is in use by task {slot}: take it out with 'swarmctl network disconnect \
@@ -182,26 +182,26 @@ fn refuse_use(view: &View, network: &Network) -> Result<(), ApiError> {
 }
 
 /// Fills in the defaults of a spec and validates it.
-fn checked(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
+fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name).to_owned();
-    name::network(&name).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    name::validate_network(&name).map_err(|e| ApiError::Invalid(e.to_string()))?;
     if name::is_node_network(&name) {
-        let text = format!("operation is not permitted on predefined {name} network");
-        return Err(ApiError::Invalid(text));
+        let message = format!("operation is not permitted on predefined {name} network");
+        return Err(ApiError::Invalid(message));
     }
     if spec.driver.is_empty() {
         Driver::Overlay.name().clone_into(&mut spec.driver);
     }
     let Some(driver) = Driver::parse(&spec.driver) else {
-        let known = Driver::ALL.map(Driver::name).join(", ");
+        let supported = Driver::ALL.map(Driver::name).join(", ");
         let driver = &spec.driver;
-        let text =
-            format!("network {name}: driver {driver} is not supported (known here: {known})");
-        return Err(ApiError::Invalid(text));
+        let message =
+            format!("network {name}: driver {driver} is not supported (known here: {supported})");
+        return Err(ApiError::Invalid(message));
     };
     if spec.ingress && spec.ipv6 {
-        let text = format!("network {name}: IPv6 of the ingress network is not built yet");
-        return Err(ApiError::NotBuilt(text));
+        let message = format!("network {name}: IPv6 of the ingress network is not built yet");
+        return Err(ApiError::Unsupported(message));
     }
     if spec.ingress && spec.attachable {
         return Err(ApiError::Invalid("ingress network cannot be attachable".into()));
@@ -225,7 +225,7 @@ fn check_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
                      false"
                 )));
             }
-            ("mtu" | DOCKERS_MTU, value) => check_mtu(name, spec, value)?,
+            ("mtu" | DOCKER_MTU_OPTION, value) => check_mtu(name, spec, value)?,
             _ => {
                 return Err(ApiError::Invalid(format!(
                     "network {name}: driver option {key}={value} is not supported"
@@ -238,50 +238,51 @@ fn check_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
 
 /// Every IP host must accept packets of 576 bytes, and of 1,280 bytes with IPv6.
 fn check_mtu(name: &str, spec: &NetworkSpec, value: &str) -> Result<(), ApiError> {
-    let least = if spec.ipv6 { 1280 } else { 576 };
-    let largest = LARGEST_PACKET - spec.wrapping().1;
+    let min = if spec.ipv6 { 1280 } else { 576 };
+    let max = MAX_PACKET_SIZE - spec.encapsulation().1;
     match value.parse::<u32>() {
-        Ok(mtu) if (least..=largest).contains(&mtu) => Ok(()),
+        Ok(mtu) if (min..=max).contains(&mtu) => Ok(()),
         _ => Err(ApiError::Invalid(format!(
-            "network {name}: mtu {value} is out of range, want {least} to {largest}"
+            "network {name}: mtu {value} is out of range, want {min} to {max}"
         ))),
     }
 }
 
 /// Refuses an MTU that is too large for the underlay of every node.
-fn refuse_unfit(view: &View, new: &Network) -> Result<(), ApiError> {
+fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
-    let asked = spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKERS_MTU));
-    let Some(asked) = asked.and_then(|text| text.parse::<u32>().ok()) else { return Ok(()) };
-    let (wrapping, overhead) = spec.wrapping();
-    let told = view.all::<Node>().map(|n| n.description.as_ref().map_or(0, |d| d.data_path_mtu));
-    let told: Vec<u32> = told.collect();
-    let widest = told.iter().max().copied().unwrap_or_default();
-    let most = widest.saturating_sub(overhead);
-    if told.contains(&0) || asked <= most {
+    let mtu = spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION));
+    let Some(mtu) = mtu.and_then(|value| value.parse::<u32>().ok()) else { return Ok(()) };
+    let (encapsulation, overhead) = spec.encapsulation();
+    let underlay_mtus =
+        view.all::<Node>().map(|n| n.description.as_ref().map_or(0, |d| d.data_path_mtu));
+    let underlay_mtus: Vec<u32> = underlay_mtus.collect();
+    let max_underlay = underlay_mtus.iter().max().copied().unwrap_or_default();
+    let max_mtu = max_underlay.saturating_sub(overhead);
+    if underlay_mtus.contains(&0) || mtu <= max_mtu {
         Ok(())
     } else {
         Err(ApiError::Invalid(format!(
-            "network {}: mtu {asked} is out of range: no node's underlay carries more than \
-             {widest} bytes, of which {wrapping} takes {overhead}, so {most} is the most",
+            "network {}: mtu {mtu} is out of range: no node's underlay carries more than \
+             {max_underlay} bytes, of which {encapsulation} takes {overhead}, so {max_mtu} is the most",
             new.name()
         )))
     }
 }
 
-fn refuse_conflicts(view: &View, new: &Network) -> Result<(), ApiError> {
+fn check_conflicts(view: &View, new: &Network) -> Result<(), ApiError> {
     if view.by_name::<Network>(new.name()).is_some() {
-        let text = format!("network with name {} already exists", new.name());
-        return Err(ApiError::Taken(text));
+        let message = format!("network with name {} already exists", new.name());
+        return Err(ApiError::AlreadyExists(message));
     }
     if new.is_ingress()
         && let Some(other) = view.all::<Network>().find(|n| n.is_ingress())
     {
-        let text = format!("ingress network ({}) is already present", other.id);
-        return Err(ApiError::Conflict(text));
+        let message = format!("ingress network ({}) is already present", other.id);
+        return Err(ApiError::Conflict(message));
     }
     if new.driver() == Driver::Overlay {
-        refuse_unfit(view, new)?;
+        check_underlay_mtu(view, new)?;
     }
-    ipam::refuse_overlaps(view, new)
+    ipam::check_ingress_overlap(view, new)
 }

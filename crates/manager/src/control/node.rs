@@ -15,25 +15,25 @@ use crate::budget::Budget;
 use crate::error::ApiError;
 use crate::identity::ca::CERT_EXPIRY;
 use crate::identity::hostname;
-use crate::raft::membership::leaving;
-use crate::raft::quorum::{arithmetic, may_leave};
+use crate::raft::membership::desired_workers;
+use crate::raft::quorum::{check_removal, describe_removal};
 
 /// Added to the longest validity of a certificate before a removed node is forgotten, as clocks differ.
-const REFUSAL_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
+const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub async fn list(
     context: &ControlContext,
     request: ListNodesRequest,
 ) -> Result<ListNodesResponse, ApiError> {
-    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::Filter::new(request.filters.as_ref())?;
     let roles: BTreeSet<i32> = request.roles.iter().copied().collect();
     let view = context.view().await?;
     let statuses = context.manager_statuses();
-    let shown = |node: &&Node| {
+    let is_match = |node: &&Node| {
         let names = [node.hostname(), node.name()];
-        wanted.passes(*node, &names) && (roles.is_empty() || roles.contains(&node.role))
+        filter.matches(*node, &names) && (roles.is_empty() || roles.contains(&node.role))
     };
-    let nodes = view.all::<Node>().filter(shown).cloned();
+    let nodes = view.all::<Node>().filter(is_match).cloned();
     let nodes = nodes.map(|node| with_status(node, &statuses)).collect();
     Ok(ListNodesResponse { nodes })
 }
@@ -66,19 +66,19 @@ pub async fn update(
     context.view().await?;
     let members = context.managers.members();
     let node: Node = context
-        .change(&request.node_id, |tx| {
+        .update_object(&request.node_id, |tx| {
             let mut node = tx.view().resolve::<Node>(&request.node_id)?.clone();
             let id = node.id.clone();
             let was_manager =
                 node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager;
             if was_manager && spec.desired_role() == NodeRole::Worker {
-                may_leave(&members, &id, &leaving(tx.view()))?;
-                refuse_last_manager(tx.view(), &id)?;
+                check_removal(&members, &id, &desired_workers(tx.view()))?;
+                check_not_last_manager(tx.view(), &id)?;
             }
             if !was_manager && spec.desired_role() == NodeRole::Manager {
-                refuse_older(&node)?;
+                check_promotable(&node)?;
             }
-            refuse_prefixed(&node, &spec)?;
+            check_label_prefixes(&node, &spec)?;
             node.spec = Some(spec.clone());
             context.expect_version(tx.view(), &mut node, request.version);
             tx.update(node)?;
@@ -90,21 +90,21 @@ pub async fn update(
 }
 
 /// Refuses to promote a node with an older release: as a manager it would lose data that it does not know.
-fn refuse_older(node: &Node) -> Result<(), ApiError> {
-    if node.is_present() {
+fn check_promotable(node: &Node) -> Result<(), ApiError> {
+    if node.supports_all_features() {
         Ok(())
     } else {
         Err(ApiError::Conflict(format!(
             "node {}, which is older than that of this manager: upgrade it before it becomes one",
-            node.release()
+            node.describe_version()
         )))
     }
 }
 
 /// Refuses a new label whose key starts with `node.labels.` or the like: constraints would look for it without that prefix.
-fn refuse_prefixed(node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
-    let known = |key: &String| node.labels().is_some_and(|labels| labels.contains_key(key));
-    let keys = spec.annotations.iter().flat_map(|a| a.labels.keys()).filter(|key| !known(key));
+fn check_label_prefixes(node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
+    let exists = |key: &String| node.labels().is_some_and(|labels| labels.contains_key(key));
+    let keys = spec.annotations.iter().flat_map(|a| a.labels.keys()).filter(|key| !exists(key));
     for key in keys {
         let bare = constraint::LABEL_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix));
         if let Some(bare) = bare {
@@ -117,9 +117,9 @@ fn refuse_prefixed(node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
 }
 
 /// Counts desired roles, so that two demotions at the same time cannot remove the last two managers.
-fn refuse_last_manager(view: &View, id: &str) -> Result<(), ApiError> {
-    let stays = |node: &Node| node.id != id && node.desired_role() == NodeRole::Manager;
-    if view.all::<Node>().any(stays) {
+fn check_not_last_manager(view: &View, id: &str) -> Result<(), ApiError> {
+    let is_other_manager = |node: &Node| node.id != id && node.desired_role() == NodeRole::Manager;
+    if view.all::<Node>().any(is_other_manager) {
         Ok(())
     } else {
         Err(ApiError::Conflict(
@@ -137,12 +137,12 @@ pub async fn remove(
     let members = context.managers.members();
     context
         .write_once(|tx| {
-            let node = removable(tx.view(), &request.node)?.clone();
-            refuse_in_use(&node, &members, request.force)?;
+            let node = resolve_for_removal(tx.view(), &request.node)?.clone();
+            check_removable(&node, &members, request.force)?;
             blacklist(tx, &node, now)?;
             orphan_tasks(tx, &node.id, now)?;
             tx.remove::<Node>(&node.id)?;
-            Ok(hostname::pass_on(tx, &node)?)
+            Ok(hostname::release(tx, &node)?)
         })
         .await?;
     Ok(RemoveNodeResponse {})
@@ -150,19 +150,19 @@ pub async fn remove(
 
 /// Finds the node to remove. After a host has left and joined again there are two of its name: the one that is down is
 /// meant.
-fn removable<'v>(view: &'v View, reference: &str) -> Result<&'v Node, ApiError> {
-    let meant = view.resolve::<Node>(reference)?;
-    if meant.id == reference {
-        return Ok(meant);
+fn resolve_for_removal<'v>(view: &'v View, reference: &str) -> Result<&'v Node, ApiError> {
+    let node = view.resolve::<Node>(reference)?;
+    if node.id == reference {
+        return Ok(node);
     }
     let mut down = view.all::<Node>().filter(|n| n.hostname() == reference && n.is_down());
     match (down.next(), down.next()) {
         (Some(only), None) => Ok(only),
-        _ => Ok(meant),
+        _ => Ok(node),
     }
 }
 
-fn refuse_in_use(node: &Node, members: &[MemberState], force: bool) -> Result<(), ApiError> {
+fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<(), ApiError> {
     let member = members.iter().find(|m| m.member.node_id == node.id);
     if member.is_some()
         || node.desired_role() == NodeRole::Manager
@@ -170,7 +170,7 @@ fn refuse_in_use(node: &Node, members: &[MemberState], force: bool) -> Result<()
     {
         // Without a vote its going changes no numbers.
         let effect = match member {
-            Some(member) if member.voter => format!(" ({})", arithmetic(members, &node.id)),
+            Some(member) if member.voter => format!(" ({})", describe_removal(members, &node.id)),
             _ => String::new(),
         };
         let id = &node.id;
@@ -204,12 +204,12 @@ fn blacklist(
 ) -> Result<(), ApiError> {
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
-    let until = timestamp(now + or_default(expiry, CERT_EXPIRY) + REFUSAL_MARGIN);
+    let until = timestamp(now + or_default(expiry, CERT_EXPIRY) + REVOCATION_MARGIN);
     let now = to_nanos(&timestamp(now));
-    let running = |r: &RemovedNode| r.refused_until.as_ref().is_none_or(|t| to_nanos(t) > now);
-    cluster.removed_nodes.retain(running);
+    let is_active = |r: &RemovedNode| r.revoked_until.as_ref().is_none_or(|t| to_nanos(t) > now);
+    cluster.removed_nodes.retain(is_active);
     let (node_id, hostname) = (node.id.clone(), node.hostname().to_owned());
-    cluster.removed_nodes.push(RemovedNode { node_id, refused_until: Some(until), hostname });
+    cluster.removed_nodes.push(RemovedNode { node_id, revoked_until: Some(until), hostname });
     Ok(tx.update(cluster)?)
 }
 

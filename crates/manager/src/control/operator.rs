@@ -37,7 +37,7 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
 
 /// Denies access to an object that `client` may not change, for responses that would reveal its
 /// data.
-pub fn check_known<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
+pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
     restricted(client).map_or(Ok(()), |client| check_access(client, object))
 }
 
@@ -59,7 +59,11 @@ fn check_access<T: Stored>(client: &ApiClient, object: &T) -> Result<(), ApiErro
 }
 
 fn out_of_scope(client: &ApiClient, reason: &str) -> ApiError {
-    ApiError::Denied(format!("{reason}: client {} may {}", client.name, client.reach()))
+    ApiError::Denied(format!(
+        "{reason}: client {} may {}",
+        client.name,
+        client.describe_permissions()
+    ))
 }
 
 fn admin_only(client: &ApiClient, reason: &str) -> ApiError {
@@ -79,28 +83,34 @@ struct Operator<'a> {
 
 impl<'a> Operator<'a> {
     fn stacks(&self) -> &Stacks<'a> {
-        self.stacks.get_or_init(|| Stacks::of(self.view))
+        self.stacks.get_or_init(|| Stacks::from_view(self.view))
     }
 
     fn check_writes(&self, tx: &Transaction) -> Result<(), ApiError> {
-        for (before, after) in tx.written::<Service>() {
+        for (before, after) in tx.changes::<Service>() {
             self.check_ownership(before, after)?;
             after.map_or(Ok(()), |after| self.check_service(before, after))?;
         }
-        for (before, after) in tx.written::<Network>() {
+        for (before, after) in tx.changes::<Network>() {
             // Allocating addresses in a network does not change its spec.
             let state = |network: &Network| (network.spec.clone(), network.pending_delete);
             if before.map(state) != after.map(state) {
-                self.check_object(before, after, |n| grant::of_network(n.spec.as_ref()?))?;
+                self.check_object(before, after, |n| {
+                    grant::restricted_network_setting(n.spec.as_ref()?)
+                })?;
             }
         }
-        for (before, after) in tx.written::<Secret>() {
-            self.check_object(before, after, |s| grant::of_secret(s.spec.as_ref()?))?;
+        for (before, after) in tx.changes::<Secret>() {
+            self.check_object(before, after, |s| {
+                grant::restricted_secret_setting(s.spec.as_ref()?)
+            })?;
         }
-        for (before, after) in tx.written::<Config>() {
-            self.check_object(before, after, |c| grant::of_config(c.spec.as_ref()?))?;
+        for (before, after) in tx.changes::<Config>() {
+            self.check_object(before, after, |c| {
+                grant::restricted_config_setting(c.spec.as_ref()?)
+            })?;
         }
-        for (before, after) in tx.written::<Task>() {
+        for (before, after) in tx.changes::<Task>() {
             after.map_or(Ok(()), |after| self.check_task(before, after))?;
         }
         Ok(())

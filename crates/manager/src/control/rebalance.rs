@@ -5,33 +5,36 @@ use swarm_scheduler::Limits;
 
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
-use crate::reconcile::{Relocation, relocate, relocations};
+use crate::reconcile::{Relocation, plan_relocations, relocate};
 
 /// Most moves of one request.
-const MOST: u64 = 100;
+const MAX_MOVES: u64 = 100;
 /// Nodes that differ by fewer tasks are left alone.
-const SLACK: usize = 2;
+const MIN_IMBALANCE: usize = 2;
 
 pub async fn rebalance(
     context: &ControlContext,
     request: RebalanceRequest,
 ) -> Result<RebalanceResponse, ApiError> {
-    let most = if request.max_moves == 0 { MOST } else { request.max_moves };
-    if most > MOST {
-        return Err(ApiError::Invalid(format!("{most} moves at a time: want 1 to {MOST}")));
+    let max_moves = if request.max_moves == 0 { MAX_MOVES } else { request.max_moves };
+    if max_moves > MAX_MOVES {
+        return Err(ApiError::Invalid(format!(
+            "{max_moves} moves at a time: want 1 to {MAX_MOVES}"
+        )));
     }
     let (view, now) = (context.view().await?, context.clock.now_nanos());
-    let limits = Limits { moves: usize::try_from(most).unwrap_or(usize::MAX), slack: SLACK };
+    let limits =
+        Limits { moves: usize::try_from(max_moves).unwrap_or(usize::MAX), slack: MIN_IMBALANCE };
     // The comparison of all services on all nodes would block the runtime.
-    let moves = tokio::task::spawn_blocking(move || relocations(&view, now, limits)).await;
+    let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, limits)).await;
     let moves = moves.map_err(|e| ApiError::Internal(format!("the comparison ended: {e}")))?;
     if !request.dry_run && !moves.is_empty() {
         context.write_once(|tx| Ok(relocate(tx, &moves)?)).await?;
     }
-    Ok(RebalanceResponse { moves: moves.into_iter().map(told).collect() })
+    Ok(RebalanceResponse { moves: moves.into_iter().map(to_task_move).collect() })
 }
 
-fn told(one: Relocation) -> TaskMove {
-    let Relocation { task, from, to, reason } = one;
+fn to_task_move(relocation: Relocation) -> TaskMove {
+    let Relocation { task, from, to, reason } = relocation;
     TaskMove { name: task.slot_name(), from, to, reason }
 }

@@ -25,7 +25,7 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     }
     redact!(redact_service: CreateServiceResponse.service, GetServiceResponse.service);
     redact!(redact_service: UpdateServiceResponse.service, ExplainPlacementResponse.service);
-    redact!(redact_service: ListServicesResponse.services, ChangeServicesResponse.services);
+    redact!(redact_service: ListServicesResponse.services, BatchUpdateServicesResponse.services);
     redact!(redact_task: ListTasksResponse.tasks, ExplainPlacementResponse.tasks);
     redact!(redact_task: GetTaskResponse.task);
     redact!(redact_task: ConnectTaskResponse.task, DisconnectTaskResponse.task);

@@ -12,8 +12,8 @@ pub async fn create(
     request: CreateSecretRequest,
 ) -> Result<CreateSecretResponse, ApiError> {
     let spec = request.spec;
-    let make = |id| Secret { id, spec, ..Secret::default() };
-    let secret = secret_config::create(context, make).await?;
+    let build = |id| Secret { id, spec, ..Secret::default() };
+    let secret = secret_config::create(context, build).await?;
     Ok(CreateSecretResponse { secret: Some(redact::secret(secret)) })
 }
 
@@ -21,10 +21,10 @@ pub async fn list(
     context: &ControlContext,
     request: ListSecretsRequest,
 ) -> Result<ListSecretsResponse, ApiError> {
-    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::Filter::new(request.filters.as_ref())?;
     let view = context.view().await?;
-    let shown = |s: &&Secret| wanted.passes(*s, &[s.name()]);
-    let secrets = view.all::<Secret>().filter(shown).cloned().map(redact::secret).collect();
+    let is_match = |s: &&Secret| filter.matches(*s, &[s.name()]);
+    let secrets = view.all::<Secret>().filter(is_match).cloned().map(redact::secret).collect();
     Ok(ListSecretsResponse { secrets })
 }
 
@@ -42,9 +42,9 @@ pub async fn update(
     request: UpdateSecretRequest,
 ) -> Result<UpdateSecretResponse, ApiError> {
     let spec = request.spec;
-    let wanted = spec.map(|spec| Secret { spec: Some(spec), ..Secret::default() });
+    let desired = spec.map(|spec| Secret { spec: Some(spec), ..Secret::default() });
     let secret =
-        secret_config::update(context, &request.secret_id, request.version, wanted).await?;
+        secret_config::update(context, &request.secret_id, request.version, desired).await?;
     Ok(UpdateSecretResponse { secret: Some(redact::secret(secret)) })
 }
 

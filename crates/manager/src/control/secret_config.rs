@@ -1,26 +1,26 @@
 //! What secrets and configs have in common: a name that becomes a file name, limited data that never changes, and services
 //! that keep them from being removed.
 
-use swarm_api::level::TEMPLATE_DRIVER;
+use swarm_api::feature_gate::TEMPLATE_DRIVER;
 use swarm_api::{Annotations, Config, Secret, ServiceSpec, Version, limits, name, template};
 use swarm_raft_store::View;
 
-use super::context::{ControlContext, Wanted};
-use super::{operator, users};
+use super::context::{ControlContext, Updatable};
+use super::{in_use, operator};
 use crate::error::ApiError;
-use crate::level::refuse_lost;
+use crate::feature_gate::require_support;
 
 /// A secret or a config.
-pub trait SecretOrConfig: Wanted {
+pub trait SecretOrConfig: Updatable {
     /// Limit for the data in bytes.
-    const LIMIT: usize;
+    const MAX_DATA_BYTES: usize;
 
     /// Annotations and data of its spec.
     fn parts(&self) -> Option<(&Annotations, &[u8])>;
     /// Template driver that fills in the data for each task; empty if it is no template.
     fn template_driver(&self) -> &str;
     /// This one with the labels of `wanted`. The error names what else is to change: nothing else may.
-    fn relabelled(&self, wanted: &Self) -> Result<Self, Vec<&'static str>>;
+    fn relabeled(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
     /// Names of the services that use it.
     fn users(view: &View, id: &str) -> Vec<String>;
 }
@@ -28,7 +28,7 @@ pub trait SecretOrConfig: Wanted {
 macro_rules! secret_or_config {
     ($type:ident, $limit:expr, $users:ident, $refs:ident, $id:ident) => {
         impl SecretOrConfig for $type {
-            const LIMIT: usize = $limit;
+            const MAX_DATA_BYTES: usize = $limit;
 
             fn parts(&self) -> Option<(&Annotations, &[u8])> {
                 let spec = self.spec.as_ref()?;
@@ -37,36 +37,40 @@ macro_rules! secret_or_config {
             fn template_driver(&self) -> &str {
                 self.spec.as_ref().map_or("", |spec| &spec.template_driver)
             }
-            fn relabelled(&self, wanted: &Self) -> Result<Self, Vec<&'static str>> {
-                let (mut new, mut wanted) = (self.clone(), wanted.spec.clone().unwrap_or_default());
+            fn relabeled(&self, desired: &Self) -> Result<Self, Vec<&'static str>> {
+                let (mut new, mut desired) =
+                    (self.clone(), desired.spec.clone().unwrap_or_default());
                 let spec = new.spec.get_or_insert_default();
                 // Clients that only label it send no data, because answers to them may have none.
-                if wanted.data.is_empty() {
-                    wanted.data.clone_from(&spec.data);
-                    if wanted.template_driver.is_empty() {
-                        wanted.template_driver.clone_from(&spec.template_driver);
+                if desired.data.is_empty() {
+                    desired.data.clone_from(&spec.data);
+                    if desired.template_driver.is_empty() {
+                        desired.template_driver.clone_from(&spec.template_driver);
                     }
                 }
-                let (own, given) = (
+                let (current, requested) = (
                     spec.annotations.get_or_insert_default(),
-                    wanted.annotations.get_or_insert_default(),
+                    desired.annotations.get_or_insert_default(),
                 );
-                own.labels.clone_from(&given.labels);
+                current.labels.clone_from(&requested.labels);
                 let differences = [
-                    ("name", own.name != given.name),
-                    ("data", spec.data != wanted.data),
-                    ("template driver", spec.template_driver != wanted.template_driver),
+                    ("name", current.name != requested.name),
+                    ("data", spec.data != desired.data),
+                    ("template driver", spec.template_driver != desired.template_driver),
                 ];
-                if *spec == wanted {
+                if *spec == desired {
                     return Ok(new);
                 }
-                Err(differences.into_iter().filter_map(|(what, is)| is.then_some(what)).collect())
+                Err(differences
+                    .into_iter()
+                    .filter_map(|(field, differs)| differs.then_some(field))
+                    .collect())
             }
             fn users(view: &View, id: &str) -> Vec<String> {
-                let held = |spec: &ServiceSpec| {
+                let uses_object = |spec: &ServiceSpec| {
                     spec.container().is_some_and(|c| c.$refs.iter().any(|r| r.$id == id))
                 };
-                users::services(view.$users(id), view, held)
+                in_use::services(view.$users(id), view, uses_object)
             }
         }
     };
@@ -78,43 +82,46 @@ secret_or_config!(Config, limits::CONFIG_BYTES, services_using_config, configs, 
 /// Stores a new one, which `make` builds for its id.
 pub async fn create<T: SecretOrConfig>(
     context: &ControlContext,
-    make: impl FnOnce(String) -> T,
+    build: impl FnOnce(String) -> T,
 ) -> Result<T, ApiError> {
     let id = context.new_id(0);
-    let new = make(id.clone());
+    let new = build(id.clone());
     validate(&new)?;
     context
         .write_once(|tx| {
             if !new.template_driver().is_empty() {
-                refuse_lost(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
+                require_support(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
             }
             Ok(tx.create(new.clone())?)
         })
         .await?;
-    context.written(&id)
+    context.read_back(&id)
 }
 
 fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
     let missing = || ApiError::Invalid(format!("a {} needs a name", T::NOUN));
     let (annotations, data) = new.parts().ok_or_else(missing)?;
-    name::file(&annotations.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
-    if data.is_empty() || data.len() >= T::LIMIT {
+    name::validate_file(&annotations.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    if data.is_empty() || data.len() >= T::MAX_DATA_BYTES {
         return Err(ApiError::Invalid(format!(
             "{noun} data must be larger than 0 and less than {limit} bytes: {noun} {name} has \
              {have}",
             noun = T::NOUN,
-            limit = T::LIMIT,
+            limit = T::MAX_DATA_BYTES,
             name = annotations.name,
             have = data.len()
         )));
     }
-    let about = |text| ApiError::Invalid(format!("{} {}: {text}", T::NOUN, annotations.name));
+    let invalid =
+        |message| ApiError::Invalid(format!("{} {}: {message}", T::NOUN, annotations.name));
     match new.template_driver() {
         "" => Ok(()),
         template::DRIVER => {
-            template::check_data(data).map_err(|e| about(format!("the data is no template: {e}")))
+            template::check_data(data).map_err(|e| invalid(format!("the data is no template: {e}")))
         }
-        other => Err(about(format!("unknown template driver {other}: want {}", template::DRIVER))),
+        other => {
+            Err(invalid(format!("unknown template driver {other}: want {}", template::DRIVER)))
+        }
     }
 }
 
@@ -123,16 +130,16 @@ pub async fn update<T: SecretOrConfig>(
     context: &ControlContext,
     id: &str,
     version: Option<Version>,
-    wanted: Option<T>,
+    desired: Option<T>,
 ) -> Result<T, ApiError> {
     let missing = || ApiError::Invalid(format!("the update of {} {id} carries no spec", T::NOUN));
-    let wanted = wanted.ok_or_else(missing)?;
+    let desired = desired.ok_or_else(missing)?;
     context
-        .change(id, |tx| {
+        .update_object(id, |tx| {
             let stored = tx.view().resolve::<T>(id)?;
             // Whether the data is another one tells what it is.
-            operator::check_known(context.client.as_ref(), stored)?;
-            let mut new = stored.relabelled(&wanted).map_err(|differences| {
+            operator::check_readable(context.client.as_ref(), stored)?;
+            let mut new = stored.relabeled(&desired).map_err(|differences| {
                 ApiError::Invalid(format!(
                     "{} {}: only updates to labels are allowed, not to its {}",
                     T::NOUN,

@@ -27,54 +27,58 @@ pub async fn create(
     context: &ControlContext,
     request: CreateServiceRequest,
 ) -> Result<CreateServiceResponse, ApiError> {
-    let request = ChangeServicesRequest { created: vec![request], ..Default::default() };
-    let ChangeServicesResponse { mut services, warnings } = change(context, request).await?;
+    let request = BatchUpdateServicesRequest { creations: vec![request], ..Default::default() };
+    let BatchUpdateServicesResponse { mut services, warnings } =
+        batch_update(context, request).await?;
     Ok(CreateServiceResponse { service: services.pop(), warnings })
 }
 
 /// Changes several services in one transaction. Conflicts between services are checked at its end, so two services may
 /// exchange ports.
-pub async fn change(
+pub async fn batch_update(
     context: &ControlContext,
-    request: ChangeServicesRequest,
-) -> Result<ChangeServicesResponse, ApiError> {
-    let ChangeServicesRequest { removed, created, updated } = request;
-    batch::check_count(context.client.as_ref(), removed.len() + created.len() + updated.len())?;
+    request: BatchUpdateServicesRequest,
+) -> Result<BatchUpdateServicesResponse, ApiError> {
+    let BatchUpdateServicesRequest { removals, creations, updates } = request;
+    batch::check_count(context.client.as_ref(), removals.len() + creations.len() + updates.len())?;
     let now = context.clock.now_nanos();
-    let made = created.into_iter().enumerate();
-    let made = made.map(|(index, request)| new_service(context.new_id(index), request));
-    let made: Vec<Service> = made.collect::<Result<_, ApiError>>()?;
-    let updates: Vec<Update> = updated.into_iter().map(Update::of).collect::<Result<_, _>>()?;
+    let new_services = creations.into_iter().enumerate();
+    let new_services =
+        new_services.map(|(index, request)| new_service(context.new_id(index), request));
+    let new_services: Vec<Service> = new_services.collect::<Result<_, ApiError>>()?;
+    let updates: Vec<Update> =
+        updates.into_iter().map(Update::from_request).collect::<Result<_, _>>()?;
     let references = updates.iter().map(|u| u.request.service_id.clone());
     let references: Vec<String> =
-        made.iter().map(|made| made.id.clone()).chain(references).collect();
-    let written = context.write_once(|tx| {
+        new_services.iter().map(|service| service.id.clone()).chain(references).collect();
+    let commit = context.write_once(|tx| {
         let before = tx.view().clone();
-        for request in &removed {
+        for request in &removals {
             remove_one(tx, &request.service)?;
         }
         let (mut ids, mut batch) = (Vec::new(), batch::Batch::new(context.client.as_ref()));
-        for service in &made {
+        for service in &new_services {
             create_one(context, tx, service.clone(), now)?;
             batch.add(tx.view(), &service.id)?;
             ids.push(service.id.clone());
         }
         for update in &updates {
-            let id = update.carry_out(context, tx, now)?;
+            let id = update.execute(context, tx, now)?;
             batch.add(tx.view(), &id)?;
             ids.push(id);
         }
-        ids.iter().try_for_each(|id| ports::refuse_conflicts(&before, tx.view(), id))?;
+        ids.iter().try_for_each(|id| ports::check_conflicts(&before, tx.view(), id))?;
         Ok(ids)
     });
     // An earlier attempt of the same request may have made the change.
-    let ids = written.await?.unwrap_or(references);
+    let ids = commit.await?.unwrap_or(references);
     let view = context.store.view();
-    let found = ids.iter().map(|id| view.resolve::<Service>(id).cloned());
-    let services: Vec<Service> = found.collect::<Result<_, _>>()?;
-    let warnings = services.iter().flat_map(|service| warnings::of(&view, service)).collect();
+    let resolved = ids.iter().map(|id| view.resolve::<Service>(id).cloned());
+    let services: Vec<Service> = resolved.collect::<Result<_, _>>()?;
+    let warnings =
+        services.iter().flat_map(|service| warnings::for_service(&view, service)).collect();
     let services = services.into_iter().map(redact::service).collect();
-    Ok(ChangeServicesResponse { services, warnings })
+    Ok(BatchUpdateServicesResponse { services, warnings })
 }
 
 /// Validates a new service as far as that is possible without the store.
@@ -82,7 +86,7 @@ fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, Api
     validate::registry_auth(request.registry_auth.as_ref())?;
     Ok(Service {
         id,
-        spec: Some(validate::service(required(request.spec)?)?),
+        spec: Some(validate::service(require_spec(request.spec)?)?),
         registry_auth: request.registry_auth,
         ..Service::default()
     })
@@ -112,10 +116,10 @@ fn create_one(
     dns_scope::refresh(context.client.as_ref(), None, &mut service);
     image_access::record(context, tx.view(), &mut service, false)?;
     if service.is_job() && service.schedule().is_none() {
-        job::begin(&mut service, now, "");
+        job::start_run(&mut service, now, "");
     }
-    refuse_lost(tx.view(), &service)?;
-    refuse_forbidden(tx.view(), &service)?;
+    check_feature_level(tx.view(), &service)?;
+    check_host_access(tx.view(), &service)?;
     Ok(tx.create(service)?)
 }
 
@@ -123,21 +127,21 @@ pub async fn list(
     context: &ControlContext,
     request: ListServicesRequest,
 ) -> Result<ListServicesResponse, ApiError> {
-    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::Filter::new(request.filters.as_ref())?;
     let modes: BTreeSet<&str> = request.modes.iter().map(String::as_str).collect();
     let view = context.view().await?;
-    let shown = |service: &&Service| {
-        wanted.passes(*service, &[service.name()])
+    let is_match = |service: &&Service| {
+        filter.matches(*service, &[service.name()])
             && (modes.is_empty() || modes.contains(service.mode_name()))
     };
-    let told = |service: &&Service| match (request.only_versions, request.without_history) {
+    let to_response = |service: &&Service| match (request.versions_only, request.omit_history) {
         (true, _) => Service { id: service.id.clone(), meta: service.meta, ..Service::default() },
         (false, true) => without_history(service),
         (false, false) => redact::service(Service::clone(service)),
     };
-    let found: Vec<&Service> = view.all::<Service>().filter(shown).collect();
-    let counts = found.iter().map(|s| (s.id.clone(), counts(&view, s))).collect();
-    Ok(ListServicesResponse { services: found.iter().map(told).collect(), counts })
+    let services: Vec<&Service> = view.all::<Service>().filter(is_match).collect();
+    let counts = services.iter().map(|s| (s.id.clone(), counts(&view, s))).collect();
+    Ok(ListServicesResponse { services: services.iter().map(to_response).collect(), counts })
 }
 
 /// Copies all but the former specs, which are most of it, and the credentials.
@@ -153,8 +157,8 @@ fn without_history(service: &Service) -> Service {
         update_status: service.update_status.clone(),
         history: Vec::new(),
         job_status: service.job_status.clone(),
-        released_version: service.released_version,
-        scale_steps: service.scale_steps.clone(),
+        dependencies_met_version: service.dependencies_met_version,
+        scale_events: service.scale_events.clone(),
         registry_auth: None,
         dns_scope: service.dns_scope.clone(),
         image_access: service.image_access.clone(),
@@ -175,8 +179,9 @@ pub async fn update(
     context: &ControlContext,
     request: UpdateServiceRequest,
 ) -> Result<UpdateServiceResponse, ApiError> {
-    let request = ChangeServicesRequest { updated: vec![request], ..Default::default() };
-    let ChangeServicesResponse { mut services, warnings } = change(context, request).await?;
+    let request = BatchUpdateServicesRequest { updates: vec![request], ..Default::default() };
+    let BatchUpdateServicesResponse { mut services, warnings } =
+        batch_update(context, request).await?;
     Ok(UpdateServiceResponse { service: services.pop(), warnings })
 }
 
@@ -188,16 +193,19 @@ struct Update {
 }
 
 impl Update {
-    fn of(mut request: UpdateServiceRequest) -> Result<Update, ApiError> {
-        let back = request.rollback || request.rollback_to > 0;
-        let spec =
-            if back { None } else { Some(validate::service(required(request.spec.take())?)?) };
+    fn from_request(mut request: UpdateServiceRequest) -> Result<Update, ApiError> {
+        let is_rollback = request.rollback || request.rollback_to > 0;
+        let spec = if is_rollback {
+            None
+        } else {
+            Some(validate::service(require_spec(request.spec.take())?)?)
+        };
         validate::registry_auth(request.registry_auth.as_ref())?;
         Ok(Update { request, spec })
     }
 
     /// Whether the service is already as the update asks for. An update that was paused goes on when its spec is written again.
-    fn changes_nothing(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
+    fn is_noop(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
         let Some(spec) = &self.spec else { return Ok(false) };
         let stored = view.resolve::<Service>(&self.request.service_id)?;
         let is_same = stored.spec == Some(admit(context, view, Some(stored), spec.clone())?);
@@ -205,7 +213,7 @@ impl Update {
     }
 
     /// Returns the service's id.
-    fn carry_out(
+    fn execute(
         &self,
         context: &ControlContext,
         tx: &mut Transaction,
@@ -222,14 +230,14 @@ impl Update {
                 let status = stored.update_status.clone().filter(|_| !stored.is_update_paused());
                 Service { update_status: status, ..stored }
             }
-            Some(spec) => changed(stored, spec, now)?,
-            None => rolled_back(context, tx, stored, self.request.rollback_to, now)?,
+            Some(spec) => apply_spec(stored, spec, now)?,
+            None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
         image_access::record(context, tx.view(), &mut changed, self.spec.is_none())?;
         changed.registry_auth = auth.clone().or(changed.registry_auth);
         dns_scope::refresh(context.client.as_ref(), tx.view().get(&id), &mut changed);
-        refuse_lost(tx.view(), &changed)?;
-        refuse_forbidden(tx.view(), &changed)?;
+        check_feature_level(tx.view(), &changed)?;
+        check_host_access(tx.view(), &changed)?;
         context.expect_version(tx.view(), &mut changed, self.request.version);
         tx.update(changed)?;
         Ok(id)
@@ -244,7 +252,7 @@ pub fn unchanged(
 ) -> Result<Vec<String>, ApiError> {
     let mut unchanged = Vec::new();
     for request in updates {
-        if Update::of(request.clone())?.changes_nothing(context, view)? {
+        if Update::from_request(request.clone())?.is_noop(context, view)? {
             unchanged.push(request.service_id.clone());
         }
     }
@@ -252,27 +260,30 @@ pub fn unchanged(
 }
 
 /// Refuses what the cluster gives to no service.
-fn refuse_forbidden(view: &View, service: &Service) -> Result<(), ApiError> {
+fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let container = task.and_then(|task| task.container.as_ref());
-    let asked = container.map(ContainerSpec::asked_of_host).unwrap_or_default();
+    let requested = container.map(ContainerSpec::host_access_options).unwrap_or_default();
     let is_forbidden = stored_cluster(view)?.spec.as_ref().is_some_and(|s| s.forbid_host_access);
-    if asked.is_empty() || !is_forbidden {
+    if requested.is_empty() || !is_forbidden {
         return Ok(());
     }
-    let (name, asked) = (service.spec_name(), asked.join(", "));
+    let (name, requested) = (service.spec_name(), requested.join(", "));
     Err(ApiError::Invalid(format!(
-        "service {name}: {asked}: this cluster allows it to no service (see 'update \
+        "service {name}: {requested}: this cluster allows it to no service (see 'update \
          --allow-privileged')"
     )))
 }
 
 /// Refuses fields that managers of an older release would lose.
-fn refuse_lost(view: &View, service: &Service) -> Result<(), ApiError> {
-    let of_task =
-        service.spec.iter().filter_map(|spec| spec.task.as_ref()).flat_map(level::of_spec);
-    let auth = service.registry_auth.as_ref().map(|_| &level::REGISTRY_AUTH);
-    crate::level::refuse_lost(view, of_task.chain(auth))
+fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
+    let task_features = service
+        .spec
+        .iter()
+        .filter_map(|spec| spec.task.as_ref())
+        .flat_map(feature_gate::required_to_store);
+    let auth = service.registry_auth.as_ref().map(|_| &feature_gate::REGISTRY_AUTH);
+    crate::feature_gate::require_support(view, task_features.chain(auth))
 }
 
 /// Removes a service. A pass then removes its tasks.
@@ -289,20 +300,20 @@ fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     Ok(tx.remove::<Service>(&id)?)
 }
 
-fn required(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
+fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
     spec.ok_or_else(|| ApiError::Invalid("a service needs a spec".into()))
 }
 
-fn changed(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service, ApiError> {
+fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service, ApiError> {
     let name = spec.name();
     if name != service.name() {
-        return Err(ApiError::NotBuilt(format!(
+        return Err(ApiError::Unsupported(format!(
             "renaming services is not supported (service {} to {name})",
             service.name()
         )));
     }
     if spec.mode_name() != service.mode_name() {
-        return Err(ApiError::NotBuilt(format!(
+        return Err(ApiError::Unsupported(format!(
             "service mode change is not allowed (service {} is {})",
             service.name(),
             service.mode_name()
@@ -322,43 +333,44 @@ fn changed(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service,
 }
 
 /// Starts a changed job again. A job with a schedule waits for its next time unless the user forces a run.
-fn rerun(service: &mut Service, before: &ServiceSpec, now: &ServiceSpec, time: i64) {
+fn rerun(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, time: i64) {
     let forced = |spec: &ServiceSpec| spec.task.as_ref().map_or(0, |t| t.force_update);
-    let scheduled = now.schedule.is_some() || before.schedule.is_some();
-    if !scheduled || forced(before) != forced(now) {
-        job::begin(service, time, "");
+    let scheduled = after.schedule.is_some() || before.schedule.is_some();
+    if !scheduled || forced(before) != forced(after) {
+        job::start_run(service, time, "");
     }
-    if now.schedule != before.schedule {
-        service.job_status.get_or_insert_default().next_at = None;
+    if after.schedule != before.schedule {
+        service.job_status.get_or_insert_default().next_run_at = None;
     }
 }
 
 /// Rolls back to the version of this number. For 0 the present spec and the previous one change places, so that a second
 /// rollback undoes the first.
-fn rolled_back(
+fn roll_back(
     context: &ControlContext,
     tx: &Transaction,
     mut service: Service,
     number: u64,
     now: i64,
 ) -> Result<Service, ApiError> {
-    let conflict = |why: String| ApiError::Conflict(format!("service {} {why}", service.name()));
-    let former = match number {
+    let conflict =
+        |reason: String| ApiError::Conflict(format!("service {} {reason}", service.name()));
+    let target = match number {
         0 => service.previous_spec.clone().ok_or_else(|| "does not have a previous spec".into()),
         _ => revision::spec(&service, number),
     };
     // Secrets or networks of the former spec may have been removed.
-    let former = admit(context, tx.view(), Some(&service), former.map_err(conflict)?)?;
+    let target = admit(context, tx.view(), Some(&service), target.map_err(conflict)?)?;
     service.previous_spec_version = service.spec_version;
     service.spec_version = service.version();
     // Dependencies were met when this spec ran before.
-    service.released_version = Some(service.spec_version);
-    revision::replace(&mut service, former, from_nanos(now));
+    service.dependencies_met_version = Some(service.spec_version);
+    revision::replace(&mut service, target, from_nanos(now));
     if service.is_job() {
         if service.schedule().is_none() {
-            job::begin(&mut service, now, "");
+            job::start_run(&mut service, now, "");
         }
-        service.job_status.get_or_insert_default().next_at = None;
+        service.job_status.get_or_insert_default().next_run_at = None;
         return Ok(service);
     }
     let to = if number > 0 { format!(" to version {number}") } else { String::new() };
@@ -380,16 +392,16 @@ fn template(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
 /// A task counts as running while it is meant to run, runs, and its node is there. A job's tasks count as completed if they
 /// are of its newest run.
 pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
-    let newest = service.newest_run().map_or(0, |run| run.iteration);
+    let iteration = service.latest_run().map_or(0, |run| run.iteration);
     let mut counts = ServiceCounts::default();
     for task in view.tasks_of_service(&service.id) {
-        let wanted = task.is_wanted();
+        let is_desired = task.should_run();
         match task.state() {
-            TaskState::Running if wanted && is_up(view, &task.node_id) => counts.running += 1,
-            TaskState::Complete if task.job_iteration == newest => counts.completed += 1,
+            TaskState::Running if is_desired && is_up(view, &task.node_id) => counts.running += 1,
+            TaskState::Complete if task.job_iteration == iteration => counts.completed += 1,
             _ => {}
         }
-        if wanted && !task.is_terminal() {
+        if is_desired && !task.is_terminal() {
             counts.desired += 1;
         }
     }
@@ -397,23 +409,25 @@ pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
         Mode::Replicated(mode) => counts.desired = mode.replicas,
         Mode::ReplicatedJob(mode) => {
             counts.desired = mode.max_concurrent;
-            counts.to_complete = mode.total_completions;
+            counts.total_completions = mode.total_completions;
         }
-        Mode::GlobalJob(_) => counts.to_complete = counts.desired + counts.completed,
-        Mode::Global(_) => counts.desired = nodes_of(view, service),
+        Mode::GlobalJob(_) => counts.total_completions = counts.desired + counts.completed,
+        Mode::Global(_) => counts.desired = global_node_count(view, service),
     }
     counts
 }
 
 /// Counts the nodes of a global service: those that accept a task, and those that keep one although they accept no new
 /// ones.
-fn nodes_of(view: &View, service: &Service) -> u64 {
+fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
-    let lives = |t: &&Task| t.is_wanted() && !t.is_terminal();
-    let tasks = view.tasks_of_service(&service.id).filter(lives);
-    let kept: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
+    let is_live = |t: &&Task| t.should_run() && !t.is_terminal();
+    let tasks = view.tasks_of_service(&service.id).filter(is_live);
+    let occupied: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
     let nodes = view.all::<Node>();
-    nodes.filter(|n| kept.contains(n.id.as_str()) || reconcile::is_served(n, spec)).count() as u64
+    nodes
+        .filter(|n| occupied.contains(n.id.as_str()) || reconcile::should_have_task(n, spec))
+        .count() as u64
 }
 
 fn is_up(view: &View, node_id: &str) -> bool {

@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use futures::Stream;
 use swarm_api::*;
-use swarm_raft_store::{ArchiveCover, Replica, View, write_archive};
+use swarm_raft_store::{ArchiveMeta, Replica, View, write_archive};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::identity::cluster_keys::ManagerKeys;
 
 /// Pieces that wait for a slow client.
-const AHEAD: usize = 2;
+const BUFFERED_CHUNKS: usize = 2;
 
 /// The snapshot service.
 pub struct SnapshotService {
@@ -29,47 +29,47 @@ impl SnapshotService {
     }
 }
 
-type Pieces = Pin<Box<dyn Stream<Item = Result<SnapshotPiece, Status>> + Send>>;
+type ChunkStream = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl snapshots_server::Snapshots for SnapshotService {
-    type SaveSnapshotStream = Pieces;
+    type SaveSnapshotStream = ChunkStream;
 
     async fn save_snapshot(
         &self,
         request: Request<SaveSnapshotRequest>,
-    ) -> Result<Response<Pieces>, Status> {
+    ) -> Result<Response<ChunkStream>, Status> {
         audit::set_object(&request, |_| "cluster".into());
         self.replica.read_barrier().await.map_err(ApiError::from)?;
         let view = self.replica.store().view();
-        let key = ManagerKeys::of(&view).and_then(|keys| keys.recovery_key);
+        let key = ManagerKeys::from_view(&view).and_then(|keys| keys.recovery_key);
         let key = key.ok_or_else(|| Status::internal("the cluster has no recovery key"))?;
-        let cover = self.replica.cover(&view, self.clock.now_nanos());
-        let (sender, pieces) = mpsc::channel(AHEAD);
+        let metadata = self.replica.archive_meta(&view, self.clock.now_nanos());
+        let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         // Encoding a large store would block the runtime.
-        tokio::task::spawn_blocking(move || send(&sender, &view, &cover, key.bytes()));
-        Ok(Response::new(Box::pin(ReceiverStream::new(pieces))))
+        tokio::task::spawn_blocking(move || send(&sender, &view, &metadata, key.bytes()));
+        Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 }
 
-type Sender = mpsc::Sender<Result<SnapshotPiece, Status>>;
+type Sender = mpsc::Sender<Result<SnapshotChunk, Status>>;
 
 /// Ends early when the client is gone.
-fn send(sender: &Sender, view: &View, cover: &ArchiveCover, key: &[u8; 32]) {
-    let mut bytes = 0;
-    let written = write_archive(view, cover, key, |piece| {
-        bytes += piece.len() as u64;
-        let piece = SnapshotPiece { data: piece.to_vec(), saved: None };
-        sender.blocking_send(Ok(piece)).map_err(std::io::Error::other)
+fn send(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8; 32]) {
+    let mut size_bytes = 0;
+    let result = write_archive(view, metadata, key, |chunk| {
+        size_bytes += chunk.len() as u64;
+        let chunk = SnapshotChunk { data: chunk.to_vec(), info: None };
+        sender.blocking_send(Ok(chunk)).map_err(std::io::Error::other)
     });
-    let saved = SavedSnapshot {
+    let info = SnapshotInfo {
         index: view.version(),
-        term: cover.term,
-        saved_at: Some(time::from_nanos(cover.saved_at_ns)),
-        bytes,
+        term: metadata.term,
+        saved_at: Some(time::from_nanos(metadata.saved_at_ns)),
+        size_bytes,
     };
-    let last = match written {
-        Ok(()) => Ok(SnapshotPiece { data: Vec::new(), saved: Some(saved) }),
+    let last = match result {
+        Ok(()) => Ok(SnapshotChunk { data: Vec::new(), info: Some(info) }),
         Err(error) => Err(Status::internal(format!("save the snapshot: {error}"))),
     };
     let _ = sender.blocking_send(last);

@@ -22,33 +22,34 @@ pub async fn set(
 ) -> Result<SetStackQuotaResponse, ApiError> {
     let SetStackQuotaRequest { stack, quota } = request;
     if !stack.is_empty() {
-        name::service(&stack).map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+        name::validate_service(&stack)
+            .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
     }
-    let written = context.write_once(|tx| {
+    let commit = context.write_once(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let entry = cluster.stack_quotas.entry(stack.clone()).or_default();
         *entry = quota.unwrap_or_default().or(entry);
         if cluster.stack_quotas.len() > MAX_QUOTAS {
-            let text = format!("the cluster already has {MAX_QUOTAS} quotas: remove one first");
-            return Err(ApiError::Conflict(text));
+            let message = format!("the cluster already has {MAX_QUOTAS} quotas: remove one first");
+            return Err(ApiError::Conflict(message));
         }
         Ok(tx.update(cluster)?)
     });
-    written.await.map(|_| SetStackQuotaResponse {})
+    commit.await.map(|_| SetStackQuotaResponse {})
 }
 
 pub async fn remove(
     context: &ControlContext,
     request: RemoveStackQuotaRequest,
 ) -> Result<RemoveStackQuotaResponse, ApiError> {
-    let written = context.write_once(|tx| {
+    let commit = context.write_once(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         if cluster.stack_quotas.remove(&request.stack).is_none() {
             return Err(ApiError::NotFound(format!("no {} is set", subject(&request.stack))));
         }
         Ok(tx.update(cluster)?)
     });
-    written.await.map(|_| RemoveStackQuotaResponse {})
+    commit.await.map(|_| RemoveStackQuotaResponse {})
 }
 
 /// Names a quota in errors and audit events.

@@ -17,17 +17,18 @@ pub async fn list(
     context: &ControlContext,
     request: ListTasksRequest,
 ) -> Result<ListTasksResponse, ApiError> {
-    let wanted = filter::Filter::new(request.filters.as_ref())?;
+    let filter = filter::Filter::new(request.filters.as_ref())?;
     let states: BTreeSet<i32> = request.desired_states.iter().copied().collect();
     let view = context.view().await?;
     let services: BTreeSet<String> =
-        resolved::<Service>(&view, &request.service_ids)?.into_iter().collect();
-    let nodes: BTreeSet<String> = resolved::<Node>(&view, &request.node_ids)?.into_iter().collect();
-    let shown = |task: &&Task| {
+        resolve_ids::<Service>(&view, &request.service_ids)?.into_iter().collect();
+    let nodes: BTreeSet<String> =
+        resolve_ids::<Node>(&view, &request.node_ids)?.into_iter().collect();
+    let is_match = |task: &&Task| {
         (nodes.is_empty() || nodes.contains(&task.node_id))
             && (states.is_empty() || states.contains(&task.desired_state))
             && (!request.up_to_date || is_up_to_date(&view, task))
-            && passes(&wanted, task)
+            && matches_filter(&filter, task)
     };
     // Clients ask for those of a service or of a node several times a second: they must not pay for the others.
     let candidates: Box<dyn Iterator<Item = &Task>> = if !services.is_empty() {
@@ -37,18 +38,18 @@ pub async fn list(
     } else {
         Box::new(view.all::<Task>())
     };
-    Ok(ListTasksResponse { tasks: candidates.filter(shown).cloned().collect() })
+    Ok(ListTasksResponse { tasks: candidates.filter(is_match).cloned().collect() })
 }
 
 /// A task has the labels of its service.
-fn passes(wanted: &filter::Filter<'_>, task: &Task) -> bool {
-    if wanted.is_empty() {
+fn matches_filter(filter: &filter::Filter<'_>, task: &Task) -> bool {
+    if filter.is_empty() {
         return true;
     }
     let names = [task.slot_name(), task.full_name()];
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let labels = task.service_annotations.as_ref().map(|annotations| &annotations.labels);
-    wanted.passes_with(&task.id, &names, labels)
+    filter.matches_fields(&task.id, &names, labels)
 }
 
 pub async fn get(
@@ -65,19 +66,19 @@ pub async fn get(
 }
 
 /// Resolves names to ids. A full id is accepted even if its object was removed, because tasks of it may still exist.
-fn resolved<T: Stored>(view: &View, references: &[String]) -> Result<Vec<String>, ApiError> {
+fn resolve_ids<T: Stored>(view: &View, references: &[String]) -> Result<Vec<String>, ApiError> {
     filter::check_count(&format!("{} references", T::NOUN), references.len(), filter::MAX_VALUES)?;
-    let one = |reference: &String| match view.resolve::<T>(reference) {
-        Ok(found) => Ok(found.id().to_owned()),
+    let resolve = |reference: &String| match view.resolve::<T>(reference) {
+        Ok(object) => Ok(object.id().to_owned()),
         Err(_) if reference.len() == id::ID_LEN => Ok(reference.clone()),
         Err(error) => Err(error.into()),
     };
-    references.iter().map(one).collect()
+    references.iter().map(resolve).collect()
 }
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {
     let service = view.get::<Service>(&task.service_id);
-    service.is_some_and(|s| match s.newest_run() {
+    service.is_some_and(|s| match s.latest_run() {
         Some(run) => run.iteration == task.job_iteration,
         None => s.spec_version == task.spec_version,
     })

@@ -8,14 +8,14 @@ use crate::error::ApiError;
 
 mod api_clients;
 mod attachments;
+mod cluster_registry;
+mod container_attachments;
 mod credentials;
-mod guests;
+mod feature_gates;
 mod image_access;
-mod levels;
 mod networks;
 mod nodes;
 mod operators;
-mod own_registry;
 mod placement;
 mod requests;
 mod services;
@@ -45,17 +45,17 @@ async fn context() -> ControlContext {
 }
 
 /// The context of a call under this id.
-fn under_id(context: &ControlContext, call: &str, id: &str) -> ControlContext {
+fn with_request_id(context: &ControlContext, call: &str, id: &str) -> ControlContext {
     let mut request = Request::new(());
     request.metadata_mut().insert(request_id::HEADER, id.parse().unwrap());
-    context.of(call, &request).unwrap()
+    context.for_request(call, &request).unwrap()
 }
 
 fn annotations(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
-async fn make_secret(context: &ControlContext, name: &str) -> Secret {
+async fn create_secret(context: &ControlContext, name: &str) -> Secret {
     let spec = SecretSpec {
         annotations: annotations(name),
         data: b"hidden".to_vec(),
@@ -65,7 +65,7 @@ async fn make_secret(context: &ControlContext, name: &str) -> Secret {
     secret::create(context, request).await.unwrap().secret.unwrap()
 }
 
-async fn make_network(
+async fn create_network(
     context: &ControlContext,
     name: &str,
     subnet: &str,
@@ -80,9 +80,9 @@ async fn make_network(
 }
 
 #[tokio::test]
-async fn an_answer_carries_neither_secret_data_nor_the_roots_key() {
+async fn responses_omit_secret_data_and_root_key() {
     let context = context().await;
-    let secret = make_secret(&context, "password").await;
+    let secret = create_secret(&context, "password").await;
     assert!(secret.spec.unwrap().data.is_empty());
     let request = GetSecretRequest { secret: "password".into() };
     let secret = secret::get(&context, request).await.unwrap().secret.unwrap();
@@ -94,7 +94,7 @@ async fn an_answer_carries_neither_secret_data_nor_the_roots_key() {
 }
 
 #[tokio::test]
-async fn no_answer_has_the_password_for_a_service_s_registry() {
+async fn responses_omit_registry_credentials() {
     let context = context().await;
     let registry_auth = RegistryAuth {
         registry: "docker.io".into(),
@@ -103,72 +103,75 @@ async fn no_answer_has_the_password_for_a_service_s_registry() {
     };
     let (spec, service) = (services::spec("web"), "web".to_owned());
     let request = CreateServiceRequest { spec: Some(spec), registry_auth: Some(registry_auth) };
-    let made = service::create(&context, request).await.unwrap();
+    let created = service::create(&context, request).await.unwrap();
     let stored = context.store.view().resolve::<Service>("web").unwrap().clone();
     assert!(stored.registry_auth.is_some());
     let spec = ServiceSpec { priority: 1, ..stored.spec.clone().unwrap() };
-    let update = service::update(&context, services::update_of(&stored, spec)).await.unwrap();
+    let update = service::update(&context, services::update_request(&stored, spec)).await.unwrap();
     let get = service::get(&context, GetServiceRequest { service }).await.unwrap();
     let list = service::list(&context, ListServicesRequest::default()).await.unwrap();
     let explain = ExplainPlacementRequest { reference: "web".into() };
     let explain = dry_run::explain(&context, explain).await.unwrap();
-    let told = [made.service, update.service, get.service, explain.service];
-    let told: Vec<Service> = told.into_iter().flatten().chain(list.services).collect();
-    assert_eq!(told.len(), 5);
-    assert!(told.iter().all(|service| service.registry_auth.is_none()));
+    let returned = [created.service, update.service, get.service, explain.service];
+    let returned: Vec<Service> = returned.into_iter().flatten().chain(list.services).collect();
+    assert_eq!(returned.len(), 5);
+    assert!(returned.iter().all(|service| service.registry_auth.is_none()));
 }
 
 #[tokio::test]
-async fn only_the_labels_of_a_secret_may_change() {
+async fn only_secret_labels_are_mutable() {
     let context = context().await;
-    let secret = make_secret(&context, "password").await;
+    let secret = create_secret(&context, "password").await;
     let update = |spec| UpdateSecretRequest {
         secret_id: secret.id.clone(),
         version: secret.meta.as_ref().unwrap().version,
         spec: Some(spec),
     };
-    let mut labelled = secret.spec.clone().unwrap();
-    labelled.annotations.as_mut().unwrap().labels.insert("tier".into(), "db".into());
-    let updated = secret::update(&context, update(labelled.clone())).await.unwrap().secret.unwrap();
-    assert_eq!(updated.spec, Some(labelled.clone()));
+    let mut labeled = secret.spec.clone().unwrap();
+    labeled.annotations.as_mut().unwrap().labels.insert("tier".into(), "db".into());
+    let updated = secret::update(&context, update(labeled.clone())).await.unwrap().secret.unwrap();
+    assert_eq!(updated.spec, Some(labeled.clone()));
     // Based on a version that is not the newest any more.
-    let refusal = secret::update(&context, update(labelled.clone())).await.unwrap_err();
-    assert_eq!(Status::from(refusal).code(), tonic::Code::Aborted);
-    labelled.data = b"other".to_vec();
-    let refusal = secret::update(&context, update(labelled.clone())).await.unwrap_err();
-    let want = "secret password: only updates to labels are allowed, not to its data";
-    assert_eq!(refusal.to_string(), want);
-    labelled.data.clear();
-    labelled.template_driver = template::DRIVER.into();
-    let refusal = secret::update(&context, update(labelled)).await.unwrap_err();
-    assert!(refusal.to_string().ends_with("not to its template driver"), "{refusal}");
+    let error = secret::update(&context, update(labeled.clone())).await.unwrap_err();
+    assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
+    labeled.data = b"other".to_vec();
+    let error = secret::update(&context, update(labeled.clone())).await.unwrap_err();
+    let expected = "secret password: only updates to labels are allowed, not to its data";
+    assert_eq!(error.to_string(), expected);
+    labeled.data.clear();
+    labeled.template_driver = template::DRIVER.into();
+    let error = secret::update(&context, update(labeled)).await.unwrap_err();
+    assert!(error.to_string().ends_with("not to its template driver"), "{error}");
 }
 
 #[tokio::test]
-async fn a_template_that_gets_labels_stays_one() {
+async fn label_update_preserves_template_driver() {
     let context = context().await;
     let template_driver = template::DRIVER.to_owned();
     let data = b"{{.Node.Hostname}}".to_vec();
     let spec = ConfigSpec { annotations: annotations("conf"), data, template_driver };
     let request = CreateConfigRequest { spec: Some(spec.clone()) };
-    let made = config::create(&context, request).await.unwrap().config.unwrap();
-    let mut labelled = ConfigSpec { annotations: annotations("conf"), ..ConfigSpec::default() };
+    let created = config::create(&context, request).await.unwrap().config.unwrap();
+    let mut labeled = ConfigSpec { annotations: annotations("conf"), ..ConfigSpec::default() };
     let label = ("tier".to_owned(), "db".to_owned());
-    labelled.annotations.as_mut().unwrap().labels.extend([label]);
-    let wanted = ConfigSpec { annotations: labelled.annotations.clone(), ..spec.clone() };
-    let update =
-        |spec| UpdateConfigRequest { config_id: made.id.clone(), version: None, spec: Some(spec) };
-    let updated = config::update(&context, update(labelled)).await.unwrap().config.unwrap();
-    assert_eq!(updated.spec, Some(wanted.clone()));
-    let plain = ConfigSpec { template_driver: String::new(), ..wanted };
-    let refusal = config::update(&context, update(plain)).await.unwrap_err();
-    assert!(refusal.to_string().ends_with("not to its template driver"), "{refusal}");
+    labeled.annotations.as_mut().unwrap().labels.extend([label]);
+    let expected = ConfigSpec { annotations: labeled.annotations.clone(), ..spec.clone() };
+    let update = |spec| UpdateConfigRequest {
+        config_id: created.id.clone(),
+        version: None,
+        spec: Some(spec),
+    };
+    let updated = config::update(&context, update(labeled)).await.unwrap().config.unwrap();
+    assert_eq!(updated.spec, Some(expected.clone()));
+    let plain = ConfigSpec { template_driver: String::new(), ..expected };
+    let error = config::update(&context, update(plain)).await.unwrap_err();
+    assert!(error.to_string().ends_with("not to its template driver"), "{error}");
 }
 
 #[tokio::test]
-async fn what_the_cluster_itself_writes_to_an_object_outdates_no_client() {
+async fn internal_writes_do_not_invalidate_client_version() {
     let context = context().await;
-    let network = make_network(&context, "net", "").await.unwrap();
+    let network = create_network(&context, "net", "").await.unwrap();
     let allocated = context.write(|tx| {
         let network = tx.view().resolve::<Network>("net")?.clone();
         Ok(tx.update(Network { vni: 4097, ..network })?)
@@ -181,33 +184,38 @@ async fn what_the_cluster_itself_writes_to_an_object_outdates_no_client() {
     let updated = network::update(&context, request.clone()).await.unwrap().network.unwrap();
     assert_eq!(updated.vni, 4097);
     // Now something else is wanted than what the client saw.
-    let refusal = network::update(&context, request).await.unwrap_err();
-    assert_eq!(Status::from(refusal).code(), tonic::Code::Aborted);
+    let error = network::update(&context, request).await.unwrap_err();
+    assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
 }
 
 #[tokio::test]
-async fn a_log_longer_than_managers_keep_is_refused_with_the_range() {
+async fn rejects_snapshot_interval_out_of_range() {
     let context = context().await;
     let update = async |snapshot_interval| {
         let annotations = annotations("default");
         let spec = ClusterSpec { annotations, snapshot_interval, ..ClusterSpec::default() };
         let request = UpdateClusterRequest { spec: Some(spec), ..UpdateClusterRequest::default() };
-        cluster::update(&context, request).await.map_err(|refusal| refusal.to_string())
+        cluster::update(&context, request).await.map_err(|error| error.to_string())
     };
     assert!(update(5000).await.is_ok());
-    let refusal = update(20_000).await.unwrap_err();
-    assert!(refusal.starts_with("snapshot interval: 20000 is out of range"), "{refusal}");
+    let error = update(20_000).await.unwrap_err();
+    assert!(error.starts_with("snapshot interval: 20000 is out of range"), "{error}");
 }
 
 #[tokio::test]
-async fn spare_managers_out_of_range_are_refused_with_the_range() {
+async fn rejects_spare_manager_settings_out_of_range() {
     let context = context().await;
-    let update = async |spare_managers, secs| {
-        let spare_after = Some(swarm_api::time::to_proto(Duration::from_secs(secs)));
+    let update = async |target_manager_count, secs| {
+        let manager_replace_after = Some(swarm_api::time::to_proto(Duration::from_secs(secs)));
         let annotations = annotations("default");
-        let spec = ClusterSpec { annotations, spare_managers, spare_after, ..Default::default() };
+        let spec = ClusterSpec {
+            annotations,
+            target_manager_count,
+            manager_replace_after,
+            ..Default::default()
+        };
         let request = UpdateClusterRequest { spec: Some(spec), ..UpdateClusterRequest::default() };
-        cluster::update(&context, request).await.map_err(|refusal| refusal.to_string())
+        cluster::update(&context, request).await.map_err(|error| error.to_string())
     };
     assert!(update(3, 60).await.is_ok());
     assert!(update(32, 60).await.unwrap_err().ends_with("want 0 to 31"));
@@ -215,7 +223,7 @@ async fn spare_managers_out_of_range_are_refused_with_the_range() {
 }
 
 #[tokio::test]
-async fn labels_count_towards_the_size_limit_of_every_object() {
+async fn labels_count_toward_object_size_limit() {
     let context = context().await;
     let labels = [("large".to_owned(), "x".repeat(limits::OBJECT_BYTES))].into();
     let annotations = Some(Annotations { name: "large".into(), labels });
@@ -234,25 +242,25 @@ async fn labels_count_towards_the_size_limit_of_every_object() {
 }
 
 #[tokio::test]
-async fn an_error_does_not_repeat_a_large_request() {
+async fn truncates_errors_for_large_requests() {
     let request = GetServiceRequest { service: "x".repeat(1 << 20) };
     let error = service::get(&context().await, request).await.unwrap_err();
     assert!(Status::from(error).message().len() <= limits::ERROR_BYTES);
 }
 
 #[tokio::test]
-async fn data_outside_the_limits_is_refused() {
+async fn rejects_empty_or_oversized_secret_data() {
     let context = context().await;
     for data in [Vec::new(), vec![0; 500 << 10]] {
         let spec = SecretSpec { annotations: annotations("s"), data, ..Default::default() };
         let request = CreateSecretRequest { spec: Some(spec) };
-        let refusal = secret::create(&context, request).await.unwrap_err();
-        assert!(refusal.to_string().contains("less than 512000 bytes"), "{refusal}");
+        let error = secret::create(&context, request).await.unwrap_err();
+        assert!(error.to_string().contains("less than 512000 bytes"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_network_is_encrypted_unless_it_was_asked_not_to_be_in_words_that_are_known() {
+async fn networks_are_encrypted_unless_disabled() {
     let context = context().await;
     for (value, encrypted) in [
         (None, Some(true)),
@@ -268,17 +276,17 @@ async fn a_network_is_encrypted_unless_it_was_asked_not_to_be_in_words_that_are_
         };
         let request = CreateNetworkRequest { spec: Some(spec) };
         match network::create(&context, request).await {
-            Ok(made) => assert_eq!(made.network.map(|n| n.is_encrypted()), encrypted),
-            Err(refusal) => {
+            Ok(created) => assert_eq!(created.network.map(|n| n.is_encrypted()), encrypted),
+            Err(error) => {
                 assert_eq!(encrypted, None);
-                assert!(refusal.to_string().contains("encrypted=no is neither"), "{refusal}");
+                assert!(error.to_string().contains("encrypted=no is neither"), "{error}");
             }
         }
     }
 }
 
 #[tokio::test]
-async fn a_rotation_replaces_only_the_token_asked_for() {
+async fn rotates_only_requested_join_token() {
     let context = context().await;
     let root = swarm_ca::Root::generate("c1", SystemTime::now()).unwrap();
     let tokens = JoinTokens { worker: "old".into(), manager: "old".into() };

@@ -48,7 +48,7 @@ impl watch_server::Watch for WatchService {
         }
         let client = calling_client(&self.store.view(), &request)?;
         let messages = watch(&self.store, request.into_inner(), client).inspect(move |_| {
-            let _held = &reservation;
+            let _reservation = &reservation;
         });
         Ok(Response::new(Box::pin(messages)))
     }
@@ -56,10 +56,10 @@ impl watch_server::Watch for WatchService {
 
 struct Watcher {
     subscription: Subscription,
-    with_previous: bool,
+    include_previous: bool,
     /// Who watches, if it is a client.
     client: Option<ApiClient>,
-    greeting: Option<WatchMessage>,
+    initial: Option<WatchMessage>,
 }
 
 /// The first message has no events: it tells after which version the watcher sees everything.
@@ -68,7 +68,7 @@ fn watch(
     request: WatchRequest,
     client: Option<ApiClient>,
 ) -> impl Stream<Item = Result<WatchMessage, Status>> + Send + use<> {
-    let (subscription, resync) = match request.after {
+    let (subscription, resync) = match request.resume_from {
         0 => (store.subscribe(), false),
         after => match store.subscribe_after(after) {
             Ok(subscription) => (subscription, false),
@@ -76,11 +76,11 @@ fn watch(
         },
     };
     let version = subscription.version();
-    let greeting = Some(WatchMessage { version, resync, events: Vec::new() });
+    let initial = Some(WatchMessage { version, resync, events: Vec::new() });
     let selectors = request.selectors.into_iter().map(selector).collect();
     let subscription = subscription.select(selectors);
-    let with_previous = request.with_previous;
-    let watcher = Watcher { subscription, with_previous, client, greeting };
+    let include_previous = request.include_previous;
+    let watcher = Watcher { subscription, include_previous, client, initial };
     futures::stream::unfold(watcher, |mut watcher| async move {
         let message = watcher.next().await;
         Some((Ok(message), watcher))
@@ -89,13 +89,13 @@ fn watch(
 
 impl Watcher {
     async fn next(&mut self) -> WatchMessage {
-        if let Some(greeting) = self.greeting.take() {
-            return greeting;
+        if let Some(initial) = self.initial.take() {
+            return initial;
         }
         match self.subscription.next().await {
             Ok(commit) => {
-                let told = |change| event(change, self.with_previous, self.client.as_ref());
-                let events = commit.changes.iter().filter_map(told).collect();
+                let to_event = |change| event(change, self.include_previous, self.client.as_ref());
+                let events = commit.changes.iter().filter_map(to_event).collect();
                 WatchMessage { events, version: commit.version, resync: false }
             }
             Err(Lagged) => {
@@ -106,28 +106,32 @@ impl Watcher {
     }
 }
 
-fn selector(asked: WatchSelector) -> Selector {
-    let kind = Some(asked.kind());
-    let WatchSelector { id, service_id, node_id, .. } = asked;
+fn selector(requested: WatchSelector) -> Selector {
+    let kind = Some(requested.kind());
+    let WatchSelector { id, service_id, node_id, .. } = requested;
     Selector { kind, id, service_id, node_id, ..Selector::default() }
 }
 
 /// `None` for a network that was already reported as removed, and was only kept for its last tasks.
-fn event(change: &Change, with_previous: bool, client: Option<&ApiClient>) -> Option<WatchEvent> {
+fn event(
+    change: &Change,
+    include_previous: bool,
+    client: Option<&ApiClient>,
+) -> Option<WatchEvent> {
     let is_admin = client.is_none_or(|client| client.role() == ClientRole::Admin);
-    if !is_admin && change.object::<AuditPage>().is_some() {
+    if !is_admin && change.object::<AuditBatch>().is_some() {
         return None;
     }
-    let is_gone = |network: &Network| network.pending_delete;
+    let is_removed = |network: &Network| network.pending_delete;
     let action = match change.action {
-        _ if change.old::<Network>().is_some_and(is_gone) => return None,
-        _ if change.object::<Network>().is_some_and(is_gone) => ChangeAction::Removed,
+        _ if change.old::<Network>().is_some_and(is_removed) => return None,
+        _ if change.object::<Network>().is_some_and(is_removed) => ChangeAction::Removed,
         Action::Created => ChangeAction::Created,
         Action::Updated => ChangeAction::Updated,
         Action::Removed => ChangeAction::Removed,
     };
     let previous =
-        change.old.as_ref().filter(|_| with_previous && change.action == Action::Updated);
+        change.old.as_ref().filter(|_| include_previous && change.action == Action::Updated);
     let previous = previous.map(|object| redact::any(object, client));
     let object = Some(redact::any(&change.object, client));
     Some(WatchEvent { action: action.into(), object, previous })
@@ -140,13 +144,13 @@ mod tests {
 
     use super::*;
 
-    fn request(kind: Kind, after: u64) -> WatchRequest {
+    fn request(kind: Kind, resume_from: u64) -> WatchRequest {
         let selectors = vec![WatchSelector { kind: kind.into(), ..WatchSelector::default() }];
-        WatchRequest { selectors, after, with_previous: true }
+        WatchRequest { selectors, resume_from, include_previous: true }
     }
 
     #[tokio::test]
-    async fn a_watcher_sees_what_it_selected_without_secret_data() {
+    async fn streams_selected_objects_without_secret_data() {
         let store = Store::standalone();
         let mut messages = Box::pin(watch(&store, request(Kind::Secret, 0), None));
         assert!(messages.next().await.unwrap().unwrap().events.is_empty());
@@ -163,23 +167,23 @@ mod tests {
         let message = messages.next().await.unwrap().unwrap();
         assert_eq!(message.version, store.view().version());
         let [event] = &message.events[..] else { panic!("{message:?}") };
-        let shown = Secret::from_object(event.object.as_ref().unwrap()).unwrap();
-        assert_eq!(shown.id, "s1");
-        assert!(shown.spec.as_ref().unwrap().data.is_empty());
+        let received = Secret::from_object(event.object.as_ref().unwrap()).unwrap();
+        assert_eq!(received.id, "s1");
+        assert!(received.spec.as_ref().unwrap().data.is_empty());
     }
     #[tokio::test]
-    async fn a_watcher_goes_on_where_it_left_off_or_is_told_to_read_all_anew() {
+    async fn resumes_from_version_or_requests_resync() {
         let store = Store::standalone();
         for n in 1..=3 {
             let config = Config { id: format!("c{n}"), ..Config::default() };
             store.transact::<_, StoreError>(0, |tx| tx.create(config.clone())).await.unwrap();
         }
         let mut messages = Box::pin(watch(&store, request(Kind::Config, 2), None));
-        let greeting = messages.next().await.unwrap().unwrap();
-        assert!(greeting.version == 2 && !greeting.resync);
+        let initial = messages.next().await.unwrap().unwrap();
+        assert!(initial.version == 2 && !initial.resync);
         let next = messages.next().await.unwrap().unwrap();
         assert!(next.version == 3 && next.events.len() == 1);
-        let greeting = Box::pin(watch(&store, request(Kind::Config, 9), None)).next().await;
-        assert!(greeting.unwrap().unwrap().resync, "a version that is not here");
+        let initial = Box::pin(watch(&store, request(Kind::Config, 9), None)).next().await;
+        assert!(initial.unwrap().unwrap().resync, "a version that is not here");
     }
 }

@@ -3,65 +3,65 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Cluster, Config, Guest, Network, Node, Secret, Service, Task};
+use swarm_api::{Cluster, Config, ContainerAttachment, Network, Node, Secret, Service, Task};
 use swarm_raft_store::{Action, Change, View};
 
-use super::content::{Part, is_self_contained};
+use super::assignments::{Scope, is_self_contained};
 use super::endpoint::{ingress, is_ready, is_routable, is_starting, networks_of};
 use super::peer_list;
 use crate::dispatch::lease;
 
 /// The objects and nodes that a burst of commits concerns.
 #[derive(Debug, Default)]
-pub(super) struct Touched {
+pub(super) struct Affected {
     /// Nodes whose own things changed.
-    own: BTreeSet<String>,
+    local: BTreeSet<String>,
     /// Tasks that need nothing else, by node.
     tasks: BTreeMap<String, BTreeSet<String>>,
     /// Nodes with a singleton more or less.
     leased: BTreeSet<String>,
     /// Nodes whose networks changed.
     all: BTreeSet<String>,
-    everyone_own: bool,
+    all_local: bool,
     peers: BTreeSet<String>,
     /// Services, with the networks where it matters.
     services: BTreeMap<String, BTreeSet<String>>,
     /// Nodes whose session message changed.
     sessions: BTreeSet<String>,
-    every_session: bool,
+    all_sessions: bool,
 }
 
-impl Touched {
+impl Affected {
     /// Notes a change. `view` is the store at or after it.
-    pub(super) fn note(&mut self, view: &View, change: &Change) {
+    pub(super) fn record(&mut self, view: &View, change: &Change) {
         if let Some(task) = change.object::<Task>() {
-            self.note_task(view, task, change.action, change.old());
+            self.record_task(view, task, change.action, change.old());
         } else if let Some(service) = change.object::<Service>() {
-            let both = [Some(service), change.old()].into_iter().flatten();
-            self.concern(&service.id, both.flat_map(|s| networks_of(view, s)));
+            let versions = [Some(service), change.old()].into_iter().flatten();
+            self.mark_service(&service.id, versions.flat_map(|s| networks_of(view, s)));
             let differs = |old: &Service| old.registry_auth != service.registry_auth;
             // Nodes forget those of a removed service at once: its tasks lead nobody to them later.
-            let is_gone = change.action == Action::Removed && service.registry_auth.is_some();
-            if is_gone || change.old().is_some_and(differs) {
-                self.own.extend(view.tasks_of_service(&service.id).map(|t| t.node_id.clone()));
+            let is_removed = change.action == Action::Removed && service.registry_auth.is_some();
+            if is_removed || change.old().is_some_and(differs) {
+                self.local.extend(view.tasks_of_service(&service.id).map(|t| t.node_id.clone()));
             }
         } else if let Some(node) = change.object::<Node>() {
-            self.note_node(view, node, change.action, change.old());
+            self.record_node(view, node, change.action, change.old());
         } else if let Some(cluster) = change.object::<Cluster>() {
-            self.every_session = true;
+            self.all_sessions = true;
             let secrets = |c: &Cluster| c.keys.as_ref().map(|c| c.tunnel_secrets.clone());
-            self.everyone_own |= change.old().and_then(secrets) != secrets(cluster);
+            self.all_local |= change.old().and_then(secrets) != secrets(cluster);
         } else {
             // One that is removed stays as it is for those who are still in it.
             let network = change.object::<Network>().is_some_and(|n| !n.pending_delete);
-            let material =
+            let is_file =
                 change.object::<Secret>().is_some() || change.object::<Config>().is_some();
             // New ones are not in use yet.
-            self.everyone_own |= (network || material) && change.action == Action::Updated;
+            self.all_local |= (network || is_file) && change.action == Action::Updated;
         }
     }
 
-    fn note_task(&mut self, view: &View, task: &Task, action: Action, old: Option<&Task>) {
+    fn record_task(&mut self, view: &View, task: &Task, action: Action, old: Option<&Task>) {
         let removed = action == Action::Removed;
         let same = |old: &Task| {
             (old.desired_state, old.is_terminal(), &old.node_id, &old.networks)
@@ -70,7 +70,7 @@ impl Touched {
         };
         if removed || !old.is_some_and(same) {
             let nodes = old.into_iter().chain([task]).map(|t| t.node_id.clone());
-            if old.into_iter().chain([task]).any(lease::is_for) {
+            if old.into_iter().chain([task]).any(lease::is_singleton) {
                 self.leased.extend(nodes.clone());
             }
             if old.into_iter().chain([task]).all(|task| is_self_contained(view, task)) {
@@ -78,36 +78,36 @@ impl Touched {
                     self.tasks.entry(node).or_default().insert(task.id.clone());
                 }
             } else {
-                self.own.extend(nodes);
+                self.local.extend(nodes);
             }
         }
         let state = |t: &Task| (is_ready(view, t), is_starting(view, t));
-        let counted = |t: &Task| (is_routable(view, t), state(t), t.networks.clone());
-        let before = old.map(counted).filter(|(routable, ..)| *routable);
-        let after = Some(counted(task)).filter(|(routable, ..)| *routable && !removed);
+        let routing_state = |t: &Task| (is_routable(view, t), state(t), t.networks.clone());
+        let before = old.map(routing_state).filter(|(routable, ..)| *routable);
+        let after = Some(routing_state(task)).filter(|(routable, ..)| *routable && !removed);
         if before != after {
-            self.concern_task(task);
+            self.mark_task(task);
             // Also where it was before.
-            let left = old.filter(|old| old.networks != task.networks);
-            left.into_iter().for_each(|old| self.concern_task(old));
+            let previous = old.filter(|old| old.networks != task.networks);
+            previous.into_iter().for_each(|old| self.mark_task(old));
         }
     }
 
-    fn concern_task(&mut self, task: &Task) {
-        self.concern(&task.service_id, task.networks.iter().map(|a| a.network_id.clone()));
+    fn mark_task(&mut self, task: &Task) {
+        self.mark_service(&task.service_id, task.networks.iter().map(|a| a.network_id.clone()));
     }
 
     /// Notes a service for the nodes on these networks. Where there are none, it is nobody's concern.
-    fn concern(&mut self, service_id: &str, networks: impl Iterator<Item = String>) {
+    fn mark_service(&mut self, service_id: &str, networks: impl Iterator<Item = String>) {
         let mut networks = networks.peekable();
         if networks.peek().is_some() {
             self.services.entry(service_id.to_owned()).or_default().extend(networks);
         }
     }
 
-    fn note_node(&mut self, view: &View, node: &Node, action: Action, old: Option<&Node>) {
+    fn record_node(&mut self, view: &View, node: &Node, action: Action, old: Option<&Node>) {
         self.sessions.insert(node.id.clone());
-        self.every_session |=
+        self.all_sessions |=
             node.manager_status.is_some() || old.is_some_and(|o| o.manager_status.is_some());
         if peer_list::differs(old, Some(node).filter(|_| action != Action::Removed)) {
             self.peers.insert(node.id.clone());
@@ -116,52 +116,59 @@ impl Touched {
             self.all.insert(node.id.clone());
         }
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
-            view.tasks_of_node(&node.id).for_each(|task| self.concern_task(task));
+            view.tasks_of_node(&node.id).for_each(|task| self.mark_task(task));
         }
-        if guests(node) != old.map_or((false, &[][..]), guests) || action != Action::Updated {
-            let both = old.into_iter().chain([node]).flat_map(|node| &node.guests);
-            self.concern(&node.id, both.map(|guest| guest.network_id.clone()));
+        if attachment_state(node) != old.map_or((false, &[][..]), attachment_state)
+            || action != Action::Updated
+        {
+            let attachments =
+                old.into_iter().chain([node]).flat_map(|node| &node.container_attachments);
+            self.mark_service(
+                &node.id,
+                attachments.map(|attachment| attachment.network_id.clone()),
+            );
         }
     }
 
     /// The only nodes that it may concern; `None` if that may be any.
     pub(super) fn nodes(&self) -> Option<BTreeSet<&String>> {
-        let any = self.everyone_own || self.every_session;
-        if any || !self.services.is_empty() || !self.peers.is_empty() {
+        let affects_all = self.all_local || self.all_sessions;
+        if affects_all || !self.services.is_empty() || !self.peers.is_empty() {
             return None;
         }
-        let named = [&self.own, &self.leased, &self.all, &self.sessions];
-        Some(named.into_iter().flatten().chain(self.tasks.keys()).collect())
+        let sets = [&self.local, &self.leased, &self.all, &self.sessions];
+        Some(sets.into_iter().flatten().chain(self.tasks.keys()).collect())
     }
 
     /// What must be looked at for this node.
-    pub(super) fn part_for(&self, view: &View, node_id: &str) -> Part {
+    pub(super) fn scope_for(&self, view: &View, node_id: &str) -> Scope {
         if self.all.contains(node_id) {
-            return Part::all();
+            return Scope::all();
         }
         let attachments = view.get::<Node>(node_id).map_or(&[][..], |n| &n.attachments);
         let ingress = ingress(view).map(|n| n.id.as_str());
-        let has = |id: &String| {
+        let is_attached = |id: &String| {
             Some(id.as_str()) == ingress || attachments.iter().any(|a| a.network_id == *id)
         };
-        let concerned = self.services.iter().filter(|(_, networks)| networks.iter().any(has));
-        Part {
+        let affected =
+            self.services.iter().filter(|(_, networks)| networks.iter().any(is_attached));
+        Scope {
             all: false,
-            own: self.everyone_own || self.own.contains(node_id),
+            local: self.all_local || self.local.contains(node_id),
             leased: self.leased.contains(node_id),
             tasks: self.tasks.get(node_id).cloned().unwrap_or_default(),
-            services: concerned.map(|(id, _)| id.clone()).collect(),
+            services: affected.map(|(id, _)| id.clone()).collect(),
             peers: self.peers.iter().any(|id| id != node_id),
         }
     }
 
     /// Whether this node's session message may have changed.
-    pub(super) fn concerns_session(&self, node_id: &str) -> bool {
-        self.every_session || self.sessions.contains(node_id)
+    pub(super) fn affects_session(&self, node_id: &str) -> bool {
+        self.all_sessions || self.sessions.contains(node_id)
     }
 }
 
 /// What other nodes are told of the node's guests.
-fn guests(node: &Node) -> (bool, &[Guest]) {
-    (node.is_down(), &node.guests)
+fn attachment_state(node: &Node) -> (bool, &[ContainerAttachment]) {
+    (node.is_down(), &node.container_attachments)
 }

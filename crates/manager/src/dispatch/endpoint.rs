@@ -1,7 +1,7 @@
 //! What nodes are told of a service: its addresses, names and backends on each network. It is the same for every node, and
 //! computed once for all of them.
 
-mod guests;
+mod attachments;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -24,17 +24,17 @@ pub(super) struct Endpoints {
     /// Only of services that there are, or of which tasks have yet to stop.
     by_service: HashMap<String, Arc<[EndpointAssignment]>>,
     /// Ids of removed services of which tasks may have yet to stop.
-    departed: BTreeSet<String>,
+    removed_services: BTreeSet<String>,
     /// Ids of the nodes that have guests.
     hosts: BTreeSet<String>,
 }
 
 impl Endpoints {
     /// Goes on to another view, and forgets what is different there. Costs as much as has changed.
-    pub(super) fn follow(&mut self, view: &View) {
+    pub(super) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
-        self.note_departed(&before);
-        self.note_hosts(&before);
+        self.track_removed_services(&before);
+        self.track_hosts(&before);
         if self.by_service.is_empty() {
             return;
         }
@@ -42,41 +42,41 @@ impl Endpoints {
             return self.by_service.clear();
         }
         for (old, new) in view.changes_since::<Service>(&before) {
-            old.or(new).iter().for_each(|service| self.forget(&service.id));
+            old.or(new).iter().for_each(|service| self.invalidate(&service.id));
         }
         for (old, new) in view.changes_since::<Task>(&before) {
             let old_backends = old.into_iter().flat_map(|task| backends_of(&before, task));
             if !old_backends.eq(new.into_iter().flat_map(|task| backends_of(view, task))) {
-                old.iter().chain(&new).for_each(|task| self.forget(&task.service_id));
+                old.iter().chain(&new).for_each(|task| self.invalidate(&task.service_id));
             }
         }
         for (old, new) in view.changes_since::<Node>(&before) {
             if old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down) {
                 let id = old.or(new).map_or("", |node| &node.id);
-                view.tasks_of_node(id).for_each(|task| self.forget(&task.service_id));
+                view.tasks_of_node(id).for_each(|task| self.invalidate(&task.service_id));
             }
             // Its guests may be others.
-            old.or(new).iter().for_each(|node| self.forget(&node.id));
+            old.or(new).iter().for_each(|node| self.invalidate(&node.id));
         }
     }
 
-    fn note_departed(&mut self, before: &View) {
+    fn track_removed_services(&mut self, before: &View) {
         let view = &self.view;
         if before.version() == 0 {
             let owners = view.first_tasks().map(|task| &task.service_id);
-            let gone = owners.filter(|id| view.get::<Service>(id).is_none());
-            return self.departed.extend(gone.cloned());
+            let removed = owners.filter(|id| view.get::<Service>(id).is_none());
+            return self.removed_services.extend(removed.cloned());
         }
-        let gone = view.changes_since::<Service>(before).filter(|(_, new)| new.is_none());
-        self.departed.extend(gone.filter_map(|(old, _)| Some(old?.id.clone())));
+        let removed = view.changes_since::<Service>(before).filter(|(_, new)| new.is_none());
+        self.removed_services.extend(removed.filter_map(|(old, _)| Some(old?.id.clone())));
     }
 
-    fn note_hosts(&mut self, before: &View) {
+    fn track_hosts(&mut self, before: &View) {
         for (old, new) in self.view.changes_since::<Node>(before) {
             if let Some(node) = old {
                 self.hosts.remove(&node.id);
             }
-            let hosts = new.filter(|node| !node.guests.is_empty());
+            let hosts = new.filter(|node| !node.container_attachments.is_empty());
             self.hosts.extend(hosts.map(|node| node.id.clone()));
         }
     }
@@ -87,26 +87,28 @@ impl Endpoints {
     }
 
     /// Ids of removed services of which tasks have yet to stop.
-    pub(super) fn departed(&mut self) -> Vec<String> {
+    pub(super) fn removed_services(&mut self) -> Vec<String> {
         let view = &self.view;
         // Also those of a node that cannot be heard: it may be back before they are given up.
         let live = |id: &String| view.tasks_of_service(id).any(|task| !task.is_terminal());
-        self.departed.retain(live);
-        self.departed.iter().cloned().collect()
+        self.removed_services.retain(live);
+        self.removed_services.iter().cloned().collect()
     }
 
-    fn forget(&mut self, service_id: &str) {
+    fn invalidate(&mut self, service_id: &str) {
         self.by_service.remove(service_id);
     }
 
     /// The service on each of its networks, or the node's guests on theirs.
-    pub(super) fn of(&mut self, service_id: &str) -> Arc<[EndpointAssignment]> {
-        if let Some(known) = self.by_service.get(service_id) {
-            return Arc::clone(known);
+    pub(super) fn get(&mut self, service_id: &str) -> Arc<[EndpointAssignment]> {
+        if let Some(cached) = self.by_service.get(service_id) {
+            return Arc::clone(cached);
         }
-        let endpoints = match known(&self.view, service_id) {
+        let endpoints = match find_service(&self.view, service_id) {
             Some(service) => endpoints_of(&self.view, &service),
-            None if self.hosts.contains(service_id) => guests::of_node(&self.view, service_id),
+            None if self.hosts.contains(service_id) => {
+                attachments::node_endpoints(&self.view, service_id)
+            }
             None => return Arc::default(),
         };
         let endpoints: Arc<[EndpointAssignment]> = endpoints.into();
@@ -117,19 +119,19 @@ impl Endpoints {
 
 /// The service; a removed one as its newest task that has yet to stop was made from it. What such tasks speak with, and who
 /// speaks with them, finds everything where it was until they have ended.
-fn known<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>> {
+fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>> {
     if let Some(service) = view.get::<Service>(service_id) {
         return Some(Cow::Borrowed(service));
     }
-    let left = view.tasks_of_service(service_id).filter(|task| is_routable(view, task)).last()?;
-    let endpoint = left.endpoint.clone().map(|mut endpoint| {
+    let latest = view.tasks_of_service(service_id).filter(|task| is_routable(view, task)).last()?;
+    let endpoint = latest.endpoint.clone().map(|mut endpoint| {
         // Another service may have them by now.
         endpoint.ports.clear();
         endpoint
     });
     let spec = ServiceSpec {
-        annotations: left.service_annotations.clone(),
-        task: left.spec.as_deref().cloned(),
+        annotations: latest.service_annotations.clone(),
+        task: latest.spec.as_deref().cloned(),
         endpoint: endpoint.as_ref().and_then(|endpoint| endpoint.spec.clone()),
         ..ServiceSpec::default()
     };
@@ -167,7 +169,7 @@ fn endpoint(
     let vip = virtual_ips.iter().find(|v| v.network_id == network_id);
     let ports = state.map_or(&[][..], |e| &e.ports);
     let on_ingress = is_ingress(view, &network_id);
-    let asked = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
+    let endpoint_spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
     let annotations = service.spec.as_ref().and_then(|s| s.annotations.as_ref());
     let configs = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let configs = configs.map_or(&[][..], |t| &t.networks);
@@ -187,14 +189,14 @@ fn endpoint(
             .filter(|p| on_ingress && p.mode() == PublishMode::Ingress)
             .cloned()
             .collect(),
-        known_ports: ports.iter().filter(|_| !on_ingress).cloned().collect(),
-        lb_policy: asked.lb_policy,
-        idle_timeout: asked.idle_timeout,
+        declared_ports: ports.iter().filter(|_| !on_ingress).cloned().collect(),
+        lb_policy: endpoint_spec.lb_policy,
+        idle_timeout: endpoint_spec.idle_timeout,
         dns_scoped: service.dns_scope.is_some(),
         exported_names: exported_names(service, &network_id),
         network_id,
         pending_delete: view.get::<Service>(&service.id).is_none(),
-        stack: stack::of(annotations).to_owned(),
+        stack: stack::namespace(annotations).to_owned(),
     }
 }
 
@@ -207,8 +209,8 @@ fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
 
 /// The task on each network where it can be spoken with.
 fn backends_of<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
-    let there = task.networks.iter().filter(|a| !a.address.is_empty() && !a.leaving);
-    let reachable = there.filter(|_| is_routable(view, task));
+    let attached = task.networks.iter().filter(|a| !a.address.is_empty() && !a.detaching);
+    let reachable = attached.filter(|_| is_routable(view, task));
     reachable.map(|a| (a.network_id.as_str(), backend(view, task, a)))
 }
 
@@ -245,10 +247,10 @@ fn short_id(text: &str) -> &str {
 
 /// The hostname that the service asks for, filled in as the node does; empty if it asks for none.
 fn hostname_of(view: &View, task: &Task) -> String {
-    let asked = task.spec.as_ref().and_then(|s| s.container.as_ref());
-    let asked = asked.map_or("", |container| container.hostname.as_str());
-    if !asked.contains("{{") {
-        return asked.to_owned();
+    let configured = task.spec.as_ref().and_then(|s| s.container.as_ref());
+    let configured = configured.map_or("", |container| container.hostname.as_str());
+    if !configured.contains("{{") {
+        return configured.to_owned();
     }
     let service = task.service_annotations.clone().unwrap_or_default();
     let node = view.get::<Node>(&task.node_id);
@@ -265,51 +267,55 @@ fn hostname_of(view: &View, task: &Task) -> String {
         os: platform.os,
         architecture: platform.architecture,
     };
-    let hostname = template::Expander::new(&context).hostname(asked).ok();
+    let hostname = template::Expander::new(&context).hostname(configured).ok();
     // The node rejects the task if the result is invalid.
-    hostname.filter(|hostname| swarm_api::name::hostname(hostname).is_ok()).unwrap_or_default()
+    hostname
+        .filter(|hostname| swarm_api::name::validate_hostname(hostname).is_ok())
+        .unwrap_or_default()
 }
 
 /// On a node and not ended: its address means something. That of a task that was given up with its node does not: who
 /// still speaks with it is told so at once, instead of waiting until the node comes back or patience ends.
 pub(super) fn is_routable(view: &View, task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.state())
-        && !(task.desired_state() >= TaskState::Shutdown && is_lost(view, task))
+        && !(task.desired_state() >= TaskState::Shutdown && is_node_down(view, task))
 }
 
-fn is_lost(view: &View, task: &Task) -> bool {
+fn is_node_down(view: &View, task: &Task) -> bool {
     view.get::<Node>(&task.node_id).is_none_or(Node::is_down)
 }
 
 /// Takes requests. A task that is to stop leaves here first: its agent stops it only afterwards. That of a removed service stays
 /// as long as it runs: no other takes over, and those that stop with it may have last words for it.
 pub(super) fn is_ready(view: &View, task: &Task) -> bool {
-    let is_to_stop = || task.desired_state() >= TaskState::Shutdown;
+    let is_stopping = || task.desired_state() >= TaskState::Shutdown;
     task.state() == TaskState::Running
-        && !(is_to_stop() && view.get::<Service>(&task.service_id).is_some())
-        && !is_lost(view, task)
+        && !(is_stopping() && view.get::<Service>(&task.service_id).is_some())
+        && !is_node_down(view, task)
 }
 
 /// Also one that is to stop: its names are for those who speak with it.
 fn has_container(view: &View, task: &Task) -> bool {
-    (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_lost(view, task)
+    (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_node_down(view, task)
 }
 
 /// Its container has started, and is yet to be healthy or to listen. Programs that form a cluster find each other so.
 pub(super) fn is_starting(view: &View, task: &Task) -> bool {
     task.state() == TaskState::Starting
         && task.desired_state() < TaskState::Shutdown
-        && !is_lost(view, task)
+        && !is_node_down(view, task)
 }
 
 /// Networks on which the service is known, whether or not it has tasks there.
 pub(super) fn networks_of(view: &View, service: &Service) -> BTreeSet<String> {
     let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let asked = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);
-    let asked = asked.filter(|id| view.kept::<Network>(id).is_some_and(|n| !n.subnet.is_empty()));
+    let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);
+    let targets = targets.filter(|id| {
+        view.get_including_deleted::<Network>(id).is_some_and(|n| !n.subnet.is_empty())
+    });
     let virtual_ips = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
     let mut networks: BTreeSet<String> =
-        asked.chain(virtual_ips.iter().map(|v| &v.network_id)).cloned().collect();
+        targets.chain(virtual_ips.iter().map(|v| &v.network_id)).cloned().collect();
     let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     if ports.iter().any(|p| p.mode() == PublishMode::Ingress) {
         networks.extend(ingress(view).map(|n| n.id.clone()));
@@ -330,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_answers_for_its_short_id_and_a_node_cannot_make_that_a_name() {
+    fn short_id_requires_full_container_id() {
         assert_eq!(short_id(&"c0ffee".repeat(11)[..64]), "c0ffeec0ffee");
         assert_eq!(["db", "cafe", ""].map(short_id), [""; 3]);
     }

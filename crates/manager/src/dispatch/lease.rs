@@ -9,12 +9,12 @@ use swarm_raft_store::View;
 use crate::raft::managers::Managers;
 
 /// Length of a lease, from a heartbeat on: another manager has time to take over and to be found.
-pub(crate) const LENGTH: Duration = Duration::from_secs(15);
+pub(crate) const DURATION: Duration = Duration::from_secs(15);
 /// Added before another node may run the singleton: clocks drift, and ending a container takes time.
 pub(crate) const SKEW: Duration = Duration::from_secs(2);
 
 /// A node with a lease sends heartbeats at least this often, so that two answers may get lost before its lease ends.
-pub(crate) const RENEWED_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether the node has singletons.
 pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
@@ -25,7 +25,7 @@ pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
 /// another one may have declared the node down.
 pub(crate) async fn grant(managers: &Managers, node_id: &str) -> Option<Duration> {
     match managers.read_barrier().await {
-        Ok(()) => Some(LENGTH),
+        Ok(()) => Some(DURATION),
         Err(error) => {
             tracing::warn!(node = node_id, %error, "could not renew the lease of its singletons");
             None
@@ -34,10 +34,10 @@ pub(crate) async fn grant(managers: &Managers, node_id: &str) -> Option<Duration
 }
 
 /// Whether the task is one that needs a lease while it runs.
-pub(crate) fn is_for(task: &Task) -> bool {
+pub(crate) fn is_singleton(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|s| s.singleton)
 }
 
 fn needs_lease(task: &Task) -> bool {
-    is_for(task) && (TaskState::Assigned..=TaskState::Running).contains(&task.state())
+    is_singleton(task) && (TaskState::Assigned..=TaskState::Running).contains(&task.state())
 }

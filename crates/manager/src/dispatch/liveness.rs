@@ -17,80 +17,85 @@ const MIN_PERIOD: Duration = Duration::from_millis(100);
 /// Heartbeats per second that a leader takes: above a thousand nodes, each sends its own less often.
 const MAX_PER_SECOND: u32 = 1000;
 /// Heartbeats missed until a node is declared down.
-const MISSED: u32 = 4;
+const MAX_MISSED: u32 = 4;
 /// Additional time after a change of leader: agents first have to find the new one.
-const SEARCH: Duration = Duration::from_secs(5);
+const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 /// What a node is granted that has closed its session: its daemon has ended, and its containers go on. It is back within this
 /// time if it was only started anew, on a busy host as well. A host that is lost closes nothing.
-pub(super) const RESTART: Duration = Duration::from_secs(15);
+pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
 /// How often per period the deadlines are looked at.
 const CHECKS_PER_PERIOD: u32 = 4;
 
 /// Time between heartbeats.
 pub(super) fn period(view: &View) -> Duration {
     let spec = view.cluster().and_then(|c| c.spec.as_ref());
-    let asked = or_default(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
-    asked.max(MIN_PERIOD).max(shortest(view.count::<Node>()))
+    let configured = or_default(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
+    configured.max(MIN_PERIOD).max(min_period(view.count::<Node>()))
 }
 
 /// The shortest period for so many nodes.
-fn shortest(nodes: usize) -> Duration {
+fn min_period(nodes: usize) -> Duration {
     Duration::from_secs(1) * u32::try_from(nodes).unwrap_or(u32::MAX) / MAX_PER_SECOND
 }
 
 /// How long a node counts as alive after it was heard of.
 pub(super) fn grace(view: &View) -> Duration {
-    period(view) * MISSED
+    period(view) * MAX_MISSED
 }
 
 /// Declares silent nodes down until the store refuses for good.
 pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
-    let mut unheard: HashMap<String, Instant> = HashMap::new();
+    let mut missing_since: HashMap<String, Instant> = HashMap::new();
     loop {
-        let pause = period(&shared.store.view()) / CHECKS_PER_PERIOD;
-        let due = Instant::now() + pause;
+        let interval = period(&shared.store.view()) / CHECKS_PER_PERIOD;
+        let due = Instant::now() + interval;
         tokio::time::sleep_until(due).await;
         // If this manager was too busy to take heartbeats, the nodes get that time back.
         let late = due.elapsed();
-        if late > pause {
+        if late > interval {
             tracing::warn!(?late, "this manager was too busy to check its nodes in time");
-            shared.sessions.excuse(late, grace(&shared.store.view()));
-            unheard.values_mut().for_each(|since| *since += late);
+            shared.sessions.extend_for_stall(late, grace(&shared.store.view()));
+            missing_since.values_mut().for_each(|since| *since += late);
         }
         let view = shared.store.view();
-        let mut lost: Vec<String> = Vec::new();
+        let mut down: Vec<String> = Vec::new();
         for session in shared.sessions.overdue() {
             if shared.sessions.close(&session) {
-                lost.push(session.node_id.clone());
+                down.push(session.node_id.clone());
             }
         }
-        lost.extend(silent(shared, &view, &mut unheard));
-        if !lost.is_empty() {
-            let silent = |id: &str| !shared.sessions.has(id);
-            declare(shared, &lost, NodeState::NodeDown, "heartbeat failure", silent).await?;
+        down.extend(missing_nodes(shared, &view, &mut missing_since));
+        if !down.is_empty() {
+            let has_no_session = |id: &str| !shared.sessions.contains(id);
+            update_states(shared, &down, NodeState::NodeDown, "heartbeat failure", has_no_session)
+                .await?;
         }
     }
 }
 
 /// Nodes that should be there, and have had no session for too long.
-fn silent(shared: &Shared, view: &View, unheard: &mut HashMap<String, Instant>) -> Vec<String> {
-    let usual = grace(view) + SEARCH;
+fn missing_nodes(
+    shared: &Shared,
+    view: &View,
+    missing_since: &mut HashMap<String, Instant>,
+) -> Vec<String> {
+    let default_limit = grace(view) + DISCOVERY_GRACE;
     let limit = |n: &Node| match n.state() {
-        NodeState::NodeDisconnected => usual.max(RESTART),
-        _ => usual,
+        NodeState::NodeDisconnected => default_limit.max(RESTART_GRACE),
+        _ => default_limit,
     };
-    let expected = |n: &&Node| !n.is_down() && !shared.sessions.has(&n.id);
+    let expected = |n: &&Node| !n.is_down() && !shared.sessions.contains(&n.id);
     let missing: Vec<&Node> = view.all::<Node>().filter(expected).collect();
-    unheard.retain(|id, _| missing.iter().any(|n| n.id == *id));
+    missing_since.retain(|id, _| missing.iter().any(|n| n.id == *id));
     let now = Instant::now();
     // This leader's first look at a node is when its grace begins.
-    let mut since = |n: &Node| *unheard.entry(n.id.clone()).or_insert(now);
+    let mut since = |n: &Node| *missing_since.entry(n.id.clone()).or_insert(now);
     let overdue = missing.into_iter().filter(|n| now.duration_since(since(n)) >= limit(n));
     overdue.map(|n| n.id.clone()).collect()
 }
 
 /// Notes a state of the node, and since when it has it.
-pub(super) fn mark(node: &mut Node, to: NodeState, message: &str, now: i64) {
+pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: i64) {
     let changes = node.state() != to;
     let status = node.status.get_or_insert_default();
     if changes {
@@ -102,34 +107,34 @@ pub(super) fn mark(node: &mut Node, to: NodeState, message: &str, now: i64) {
 
 /// Writes the new state of those nodes for which `still` says that it holds. After an error that passes, the next round tries
 /// again.
-pub(super) async fn declare(
+pub(super) async fn update_states(
     shared: &Shared,
     nodes: &[String],
     to: NodeState,
     message: &str,
-    still: impl Fn(&str) -> bool,
+    still_applies: impl Fn(&str) -> bool,
 ) -> Result<(), DispatchError> {
     let now = shared.clock.now_nanos();
-    let written = shared
+    let result = shared
         .store
         .transact(now, |tx| {
-            for id in nodes.iter().filter(|id| still(id)) {
+            for id in nodes.iter().filter(|id| still_applies(id)) {
                 let Some(mut node) = tx.view().get::<Node>(id).cloned() else { continue };
                 if node.state() == to {
                     continue;
                 }
-                mark(&mut node, to, message, now);
+                set_state(&mut node, to, message, now);
                 tx.update(node)?;
             }
             Ok::<(), StoreError>(())
         })
         .await;
-    match written {
+    match result {
         Ok(()) => {
             tracing::info!(?nodes, state = to.as_str_name(), message, "the state of nodes changed");
             Ok(())
         }
-        Err(error) if error.ends_leadership() => Err(DispatchError::Store(error)),
+        Err(error) if error.is_leadership_lost() => Err(DispatchError::Store(error)),
         Err(error) => {
             tracing::warn!(?nodes, %error, "could not write the state of nodes");
             Ok(())
@@ -142,9 +147,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_hears_at_most_a_thousand_heartbeats_a_second() {
-        assert_eq!(shortest(3), Duration::from_millis(3));
-        assert_eq!(shortest(1_000), DEFAULT_PERIOD);
-        assert_eq!(shortest(6_100), Duration::from_millis(6_100));
+    fn period_limits_heartbeat_rate() {
+        assert_eq!(min_period(3), Duration::from_millis(3));
+        assert_eq!(min_period(1_000), DEFAULT_PERIOD);
+        assert_eq!(min_period(6_100), Duration::from_millis(6_100));
     }
 }

@@ -25,22 +25,22 @@ pub(crate) struct PeerList {
     /// The managers and where they are, by node.
     managers: BTreeMap<String, ManagerPeer>,
     /// What was told last, and after which change: most nodes have been told as much as others.
-    told: (u64, u64, Bytes),
+    cached: (u64, u64, Bytes),
 }
 
 impl PeerList {
     /// Goes on to another view. Costs as much as has changed.
-    pub(crate) fn follow(&mut self, view: &View) {
+    pub(crate) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes_since::<Node>(&before) {
             old.iter().for_each(|node| drop(self.managers.remove(&node.id)));
-            self.managers.extend(new.and_then(manager).map(|found| (found.node_id.clone(), found)));
-            let (was, is) = (old.and_then(peer), new.and_then(peer));
-            if was == is {
+            self.managers.extend(new.and_then(manager).map(|peer| (peer.node_id.clone(), peer)));
+            let (old_peer, new_peer) = (old.and_then(peer), new.and_then(peer));
+            if old_peer == new_peer {
                 continue;
             }
-            let change = is.map(|peer| (Action::Update, peer)).or_else(|| {
-                was.map(|peer| {
+            let change = new_peer.map(|peer| (Action::Update, peer)).or_else(|| {
+                old_peer.map(|peer| {
                     (Action::Remove, PeerAssignment { id: peer.id, ..Default::default() })
                 })
             });
@@ -69,24 +69,24 @@ impl PeerList {
     }
 
     /// Whether [`Self::since`] tells of this node.
-    pub(crate) fn tells_of(&self, node_id: &str, after: u64) -> bool {
+    pub(crate) fn changed_since(&self, node_id: &str, after: u64) -> bool {
         self.last_of.get(node_id).is_some_and(|last| *last > after)
     }
 
     /// All that has changed after the change of this number, for [`AssignmentsMessage::alike`]; everything after 0.
     pub(crate) fn since(&mut self, after: u64) -> Bytes {
-        if (self.told.0, self.told.1) != (after, self.last) {
+        if (self.cached.0, self.cached.1) != (after, self.last) {
             // Encoded messages in a row are one message with the changes of all.
             let changes: Vec<&[u8]> =
                 self.changes.range(after + 1..).map(|(_, change)| &change[..]).collect();
-            self.told = (after, self.last, changes.concat().into());
+            self.cached = (after, self.last, changes.concat().into());
         }
-        self.told.2.clone()
+        self.cached.2.clone()
     }
 }
 
 /// The node itself is among those that it is told of, and no peer of its own.
-pub(crate) fn without(node_id: &str) -> AssignmentChange {
+pub(crate) fn exclude(node_id: &str) -> AssignmentChange {
     change(Action::Remove, PeerAssignment { id: node_id.to_owned(), ..Default::default() })
 }
 

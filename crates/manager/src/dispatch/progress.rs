@@ -36,13 +36,13 @@ impl Progress {
     }
 
     /// The message of this version, and those before it, tell of the first so many changes.
-    pub(super) fn sent(&mut self, version: u64, touched: u64) {
+    pub(super) fn record_sent(&mut self, version: u64, touched: u64) {
         self.version = self.version.max(version);
         self.sent.push_back(Sent { version: self.version, touched });
     }
 
     /// The node has applied this version. Returns how many changes are settled with it, if that is news.
-    pub(super) fn applied(&mut self, version: u64) -> Option<u64> {
+    pub(super) fn record_applied(&mut self, version: u64) -> Option<u64> {
         // A node cannot have applied what it was not sent.
         self.applied = self.applied.max(version.min(self.version));
         self.settle()
@@ -64,38 +64,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_settled_when_the_message_that_carries_it_is_applied() {
+    fn change_settles_when_message_is_applied() {
         let mut progress = Progress::default();
         progress.touch();
-        progress.sent(1, 1);
+        progress.record_sent(1, 1);
         progress.touch();
         progress.touch();
-        progress.sent(3, 3);
-        assert_eq!(progress.applied(1), Some(1));
-        assert_eq!(progress.applied(2), None);
-        assert_eq!(progress.applied(3), Some(3));
-        assert_eq!(progress.applied(3), None);
+        progress.record_sent(3, 3);
+        assert_eq!(progress.record_applied(1), Some(1));
+        assert_eq!(progress.record_applied(2), None);
+        assert_eq!(progress.record_applied(3), Some(3));
+        assert_eq!(progress.record_applied(3), None);
     }
 
     #[test]
-    fn a_change_that_needed_no_message_is_settled_with_what_was_sent_before_it() {
+    fn change_without_message_settles_with_previous_message() {
         let mut progress = Progress::default();
-        progress.sent(1, 0);
+        progress.record_sent(1, 0);
         progress.touch();
-        progress.sent(progress.version(), 1);
+        progress.record_sent(progress.version(), 1);
         assert_eq!(progress.settle(), None, "the first message is not applied yet");
-        assert_eq!(progress.applied(1), Some(1));
+        assert_eq!(progress.record_applied(1), Some(1));
         progress.touch();
-        progress.sent(progress.version(), 2);
+        progress.record_sent(progress.version(), 2);
         assert_eq!(progress.settle(), Some(2));
     }
 
     #[test]
-    fn what_was_never_sent_cannot_have_been_applied() {
+    fn ignores_acknowledgment_of_unsent_version() {
         let mut progress = Progress::default();
-        progress.sent(1, 1);
-        assert_eq!(progress.applied(9), Some(1));
-        progress.sent(2, 2);
+        progress.record_sent(1, 1);
+        assert_eq!(progress.record_applied(9), Some(1));
+        progress.record_sent(2, 2);
         assert_eq!(progress.settle(), None);
     }
 }

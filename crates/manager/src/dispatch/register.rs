@@ -3,16 +3,16 @@
 use ipnet::Ipv4Net;
 use swarm_api::time::to_proto;
 use swarm_api::{
-    DiskRoom, ManagerPeer, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo, SessionMessage,
-    TunnelKey,
+    DiskPressure, ManagerPeer, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo,
+    SessionMessage, TunnelKey,
 };
 use swarm_raft_store::{Transaction, View};
 
 use super::Shared;
-use super::claim;
-use super::claim::AddressConflict;
-use super::liveness::{mark, period};
+use super::liveness::{period, set_state};
 use super::session::Session;
+use super::validate_node;
+use super::validate_node::AddressConflict;
 use crate::error::ApiError;
 use crate::identity::ca::{issuing_digest, trusted_roots};
 use crate::identity::hostname;
@@ -24,45 +24,45 @@ pub(super) async fn register(
     session: &Session,
     description: Option<&NodeDescription>,
 ) -> Result<(), ApiError> {
-    description.map_or(Ok(()), claim::check)?;
+    description.map_or(Ok(()), validate_node::check)?;
     let now = shared.clock.now_nanos();
-    let written = shared.store.transact(now, |tx| {
+    let commit = shared.store.transact(now, |tx| {
         let Some(node) = tx.view().get::<Node>(&session.node_id).cloned() else {
-            let text = format!("node {} is not in the cluster", session.node_id);
-            return Err(ApiError::Denied(text));
+            let message = format!("node {} is not in the cluster", session.node_id);
+            return Err(ApiError::Denied(message));
         };
-        if let Some(described) = description {
-            let (view, keys) = (tx.view(), &described.tunnel_keys);
-            claim::refuse_foreign_keys(view, &node, keys, session.remote)?;
+        if let Some(description) = description {
+            let (view, keys) = (tx.view(), &description.tunnel_keys);
+            validate_node::check_key_ownership(view, &node, keys, session.remote)?;
         }
-        let conflict = description.and_then(|described| {
-            AddressConflict::find(tx.view(), &node, described, session.remote, now)
+        let conflict = description.and_then(|description| {
+            AddressConflict::find(tx.view(), &node, description, session.remote, now)
         });
         let Some(conflict) = conflict else {
             admit(tx, &node, session, description, now)?;
-            return Ok(Registered::Alone);
+            return Ok(Registration::Accepted);
         };
-        if !is_rightful(shared, session, &conflict) {
-            let why = conflict.refusal();
-            let mut refused = node.clone();
-            mark(&mut refused, NodeState::NodeDown, &why, now);
-            if refused != node {
-                tx.update(refused)?;
+        if !owns_address(shared, session, &conflict) {
+            let reason = conflict.rejection_message();
+            let mut rejected = node.clone();
+            set_state(&mut rejected, NodeState::NodeDown, &reason, now);
+            if rejected != node {
+                tx.update(rejected)?;
             }
-            return Ok(Registered::Refused(why));
+            return Ok(Registration::Rejected(reason));
         }
         if let Some(mut other) = tx.view().get::<Node>(&conflict.node_id).cloned() {
-            mark(&mut other, NodeState::NodeDown, &conflict.eviction(&node), now);
+            set_state(&mut other, NodeState::NodeDown, &conflict.eviction_message(&node), now);
             tx.update(other)?;
         }
         admit(tx, &node, session, description, now)?;
-        Ok(Registered::InPlaceOf(conflict.node_id))
+        Ok(Registration::Replaced(conflict.node_id))
     });
-    match written.await? {
-        Registered::Alone => Ok(()),
-        Registered::Refused(why) => Err(ApiError::Conflict(why)),
-        Registered::InPlaceOf(other) => {
-            if let Some(session) = shared.sessions.of(&other) {
+    match commit.await? {
+        Registration::Accepted => Ok(()),
+        Registration::Rejected(reason) => Err(ApiError::Conflict(reason)),
+        Registration::Replaced(other) => {
+            if let Some(session) = shared.sessions.get(&other) {
                 shared.sessions.close(&session);
             }
             Ok(())
@@ -71,20 +71,21 @@ pub(super) async fn register(
 }
 
 /// How a registration ended.
-enum Registered {
-    Alone,
+enum Registration {
+    Accepted,
     /// Another node has one of its addresses.
-    Refused(String),
+    Rejected(String),
     /// This node had one of its addresses, without right.
-    InPlaceOf(String),
+    Replaced(String),
 }
 
 /// Of two nodes that name one address, it is the one's that speaks from there; else the first one's, unless that is silent and
 /// the other one speaks from its host: that has joined again.
-fn is_rightful(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
-    let theirs = shared.sessions.of(&conflict.node_id).and_then(|other| other.speaks_from());
-    let follows = conflict.is_followed && theirs.is_none();
-    follows || conflict.is_address_of(session.remote) && !conflict.is_address_of(theirs)
+fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
+    let other_remote =
+        shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote());
+    let has_rejoined = conflict.is_same_host && other_remote.is_none();
+    has_rejoined || conflict.is_address_of(session.remote) && !conflict.is_address_of(other_remote)
 }
 
 fn admit(
@@ -94,44 +95,44 @@ fn admit(
     description: Option<&NodeDescription>,
     now: i64,
 ) -> Result<(), ApiError> {
-    let mut fresh = node.clone();
+    let mut updated = node.clone();
     if let Some(description) = description {
-        fresh.description = Some(sound(description, node));
+        updated.description = Some(sanitize(description, node));
     }
-    let former = hostname::claim(tx.view(), node, &mut fresh, session.remote);
-    let own = fresh.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
+    let former = hostname::claim(tx.view(), node, &mut updated, session.remote);
+    let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
     let remote = session.remote.map(|addr| addr.to_string()).unwrap_or_default();
-    let addr = if own.is_empty() { remote } else { own.to_owned() };
-    mark(&mut fresh, NodeState::NodeReady, "", now);
-    fresh.status.get_or_insert_default().addr = addr;
-    if fresh == *node {
+    let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
+    set_state(&mut updated, NodeState::NodeReady, "", now);
+    updated.status.get_or_insert_default().addr = addr;
+    if updated == *node {
         return Ok(());
     }
-    let is_renamed = fresh.hostname() != node.hostname();
-    tx.update(fresh)?;
+    let is_renamed = updated.hostname() != node.hostname();
+    tx.update(updated)?;
     former.into_iter().try_for_each(|node| tx.update(node))?;
     if is_renamed {
-        hostname::pass_on(tx, node)?;
+        hostname::release(tx, node)?;
     }
     Ok(())
 }
 
 /// A node that is heard of is ready, even if it was declared otherwise meanwhile. Costs nothing if it is.
 pub(super) async fn revive(shared: &Shared, session: &Session) -> Result<(), ApiError> {
-    let lost = |view: &View| {
+    let unready_node = |view: &View| {
         let node = view.get::<Node>(&session.node_id)?;
         (!node.is_ready()).then(|| node.clone())
     };
-    if lost(&shared.store.view()).is_none() {
+    if unready_node(&shared.store.view()).is_none() {
         return Ok(());
     }
     let now = shared.clock.now_nanos();
     shared
         .store
         .transact(now, |tx| {
-            let Some(mut node) = lost(tx.view()) else { return Ok(()) };
+            let Some(mut node) = unready_node(tx.view()) else { return Ok(()) };
             if shared.sessions.find(&session.node_id, &session.id).is_some() {
-                mark(&mut node, NodeState::NodeReady, "", now);
+                set_state(&mut node, NodeState::NodeReady, "", now);
                 tx.update(node)?;
             }
             Ok(())
@@ -149,105 +150,115 @@ pub(super) struct Heartbeat {
     /// Milliseconds that the node's clock is ahead of ours.
     pub(super) skew_ms: Option<i64>,
     /// Absent if nothing has changed.
-    pub(super) disk: Option<DiskRoom>,
+    pub(super) disk: Option<DiskPressure>,
 }
 
 /// So many subnets are kept of each node; nodes tell no more.
-const HOST_ROUTES_MAX: usize = 256;
+const MAX_HOST_ROUTES: usize = 256;
 /// So many ports for clients are kept of each node.
-const CLIENT_ADDRS_MAX: usize = 16;
+const MAX_CLIENT_ADDRS: usize = 16;
 /// So many ports of programs on its host are kept of each node.
-const HOST_PORTS_MAX: usize = 256;
+const MAX_HOST_PORTS: usize = 256;
 /// A node that led more than this elsewhere would leave nothing to networks.
-const HOST_ROUTE_WIDEST: u8 = 8;
+const MIN_ROUTE_PREFIX_LEN: u8 = 8;
 
 /// What a node says of itself, without what cannot be. A daemon that has just started does not know its keys yet: those that are
 /// known stay its own, or another node could take them meanwhile.
-fn sound(told: &NodeDescription, node: &Node) -> NodeDescription {
-    let mut sound =
-        NodeDescription { host_routes: sound_routes(&told.host_routes), ..told.clone() };
-    sound.client_addrs.truncate(CLIENT_ADDRS_MAX);
-    sound.client_ports.truncate(CLIENT_ADDRS_MAX);
-    sound.host_ports.truncate(HOST_PORTS_MAX);
-    sound.host_udp_ports.truncate(HOST_PORTS_MAX);
-    if let Some(known) = node.description.as_ref().filter(|_| told.tunnel_keys.is_empty()) {
-        sound.tunnel_keys.clone_from(&known.tunnel_keys);
+fn sanitize(reported: &NodeDescription, node: &Node) -> NodeDescription {
+    let mut sanitized =
+        NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
+    sanitized.client_addrs.truncate(MAX_CLIENT_ADDRS);
+    sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
+    sanitized.host_ports.truncate(MAX_HOST_PORTS);
+    sanitized.host_udp_ports.truncate(MAX_HOST_PORTS);
+    if let Some(stored) = node.description.as_ref().filter(|_| reported.tunnel_keys.is_empty()) {
+        sanitized.tunnel_keys.clone_from(&stored.tunnel_keys);
     }
-    sound
+    sanitized
 }
 
 /// The subnets that its host reaches.
-fn sound_routes(told: &[String]) -> Vec<String> {
-    let parsed = told.iter().take(HOST_ROUTES_MAX).filter_map(|text| text.parse::<Ipv4Net>().ok());
-    let sound = parsed.filter(|route| route.prefix_len() >= HOST_ROUTE_WIDEST);
-    sound.map(|route| route.trunc().to_string()).collect()
+fn sanitize_routes(reported: &[String]) -> Vec<String> {
+    let parsed =
+        reported.iter().take(MAX_HOST_ROUTES).filter_map(|text| text.parse::<Ipv4Net>().ok());
+    let valid = parsed.filter(|route| route.prefix_len() >= MIN_ROUTE_PREFIX_LEN);
+    valid.map(|route| route.trunc().to_string()).collect()
 }
 
 /// A difference of clocks below this, milliseconds, may as well be a message that was slow.
-const SKEW_MIN_MS: i64 = 2_000;
+const MIN_SKEW_MS: i64 = 2_000;
 /// A known difference is written anew when it has moved by this much, milliseconds.
 const SKEW_STEP_MS: u64 = 1_000;
 
 /// Writes down what is new in a heartbeat: another hostname or more memory, other certificates or keys, a clock that has moved
 /// against ours. A session may do so once a second, whatever its node says.
-pub(super) async fn note(
+pub(super) async fn record_heartbeat(
     shared: &Shared,
     session: &Session,
-    heard: &Heartbeat,
+    heartbeat: &Heartbeat,
 ) -> Result<(), ApiError> {
     let view = shared.store.view();
     if let Some(node) = view.get::<Node>(&session.node_id) {
-        let described = heard.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
-        for keys in [described, &heard.tunnel_keys[..]] {
-            claim::refuse_foreign_keys(&view, node, keys, session.remote)?;
+        let description_keys = heartbeat.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
+        for keys in [description_keys, &heartbeat.tunnel_keys[..]] {
+            validate_node::check_key_ownership(&view, node, keys, session.remote)?;
         }
     }
-    let news = |view: &View| {
+    let apply_heartbeat = |view: &View| {
         let node = view.get::<Node>(&session.node_id)?;
-        let mut fresh = node.clone();
-        if let Some(described) = heard.description.as_ref().filter(|d| claim::check(d).is_ok()) {
+        let mut updated = node.clone();
+        if let Some(description) =
+            heartbeat.description.as_ref().filter(|d| validate_node::check(d).is_ok())
+        {
             // Whether its addresses are its own is looked at when it registers.
             let NodeDescription { data_path_addr, listen_addr, tls, .. } =
-                fresh.description.take().unwrap_or_default();
-            fresh.description = Some(NodeDescription {
+                updated.description.take().unwrap_or_default();
+            updated.description = Some(NodeDescription {
                 data_path_addr,
                 listen_addr,
                 tls,
-                ..sound(described, node)
+                ..sanitize(description, node)
             });
-            hostname::claim(view, node, &mut fresh, None);
+            hostname::claim(view, node, &mut updated, None);
         }
-        if let Some(tls) = heard.tls.as_ref().filter(|tls| claim::is_short(*tls)) {
-            fresh.description.get_or_insert_default().tls = Some(tls.clone());
+        if let Some(tls) = heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_limit(*tls))
+        {
+            updated.description.get_or_insert_default().tls = Some(tls.clone());
         }
-        if !heard.tunnel_keys.is_empty() {
-            fresh.description.get_or_insert_default().tunnel_keys.clone_from(&heard.tunnel_keys);
+        if !heartbeat.tunnel_keys.is_empty() {
+            updated
+                .description
+                .get_or_insert_default()
+                .tunnel_keys
+                .clone_from(&heartbeat.tunnel_keys);
         }
-        let known = fresh.status.as_ref().map_or(0, |s| s.clock_skew_ms);
-        if let Some(skew) = heard.skew_ms.and_then(|skew| moved(known, skew)) {
-            fresh.status.get_or_insert_default().clock_skew_ms = skew;
+        let stored = updated.status.as_ref().map_or(0, |s| s.clock_skew_ms);
+        if let Some(skew) = heartbeat.skew_ms.and_then(|skew| skew_update(stored, skew)) {
+            updated.status.get_or_insert_default().clock_skew_ms = skew;
         }
         // What is left differs all the time; the node says it anew when that matters.
-        if let Some(disk) = heard.disk.as_ref().filter(|disk| claim::is_short(*disk)) {
-            let known = &mut fresh.status.get_or_insert_default().disk;
-            if known.clone().unwrap_or_default() != *disk {
-                *known = Some(disk.clone());
+        if let Some(disk) =
+            heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_limit(*disk))
+        {
+            let stored = &mut updated.status.get_or_insert_default().disk;
+            if stored.clone().unwrap_or_default() != *disk {
+                *stored = Some(disk.clone());
             }
         }
-        (fresh != *node).then_some(fresh)
+        (updated != *node).then_some(updated)
     };
-    if news(&view).is_none() || !session.may_note() {
+    if apply_heartbeat(&view).is_none() || !session.try_reserve_write() {
         return Ok(());
     }
     shared
         .store
         .transact(shared.clock.now_nanos(), |tx| {
-            let Some(fresh) = news(tx.view()) else { return Ok(()) };
-            let known = tx.view().get::<Node>(&session.node_id).cloned();
-            let renamed = known.filter(|known| known.hostname() != fresh.hostname());
-            tx.update(fresh)?;
-            if let Some(known) = renamed {
-                hostname::pass_on(tx, &known)?;
+            let Some(updated) = apply_heartbeat(tx.view()) else { return Ok(()) };
+            let stored = tx.view().get::<Node>(&session.node_id).cloned();
+            let renamed = stored.filter(|stored| stored.hostname() != updated.hostname());
+            tx.update(updated)?;
+            if let Some(stored) = renamed {
+                hostname::release(tx, &stored)?;
             }
             Ok(())
         })
@@ -255,15 +266,15 @@ pub(super) async fn note(
 }
 
 /// The skew to write down instead of the `known` one, if that is news.
-fn moved(known: i64, skew: i64) -> Option<i64> {
-    let skew = if skew.abs() < SKEW_MIN_MS { 0 } else { skew };
+fn skew_update(stored: i64, skew: i64) -> Option<i64> {
+    let skew = if skew.abs() < MIN_SKEW_MS { 0 } else { skew };
     let same =
-        if skew == 0 { known == 0 } else { known != 0 && known.abs_diff(skew) < SKEW_STEP_MS };
+        if skew == 0 { stored == 0 } else { stored != 0 && stored.abs_diff(skew) < SKEW_STEP_MS };
     (!same).then_some(skew)
 }
 
 /// What the session's node must know of the cluster; `None` if the node is gone.
-pub(super) fn message(
+pub(super) fn session_message(
     view: &View,
     managers: Vec<ManagerPeer>,
     session: &Session,
@@ -294,21 +305,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_what_a_node_says_that_it_reaches_only_what_can_be_is_kept() {
-        let told = ["10.0.32.5/24", "0.0.0.0/0", "nonsense", "fd00::/64"].map(str::to_owned);
-        assert_eq!(sound_routes(&told), ["10.0.32.0/24"]);
+    fn sanitizes_host_routes() {
+        let reported = ["10.0.32.5/24", "0.0.0.0/0", "nonsense", "fd00::/64"].map(str::to_owned);
+        assert_eq!(sanitize_routes(&reported), ["10.0.32.0/24"]);
         let many: Vec<String> =
             (0..=255).flat_map(|n| [format!("10.{n}.0.0/24"), format!("11.{n}.0.0/24")]).collect();
-        assert_eq!(sound_routes(&many).len(), HOST_ROUTES_MAX);
+        assert_eq!(sanitize_routes(&many).len(), MAX_HOST_ROUTES);
     }
 
     #[test]
-    fn a_clock_counts_as_off_from_two_seconds_on_and_is_noted_again_when_it_moves() {
-        assert_eq!(moved(0, 1_900), None);
-        assert_eq!(moved(0, -2_500), Some(-2_500));
-        assert_eq!(moved(-2_500, -3_000), None);
-        assert_eq!(moved(-2_500, -3_500), Some(-3_500));
-        assert_eq!(moved(-2_500, 100), Some(0));
-        assert_eq!(moved(i64::MIN, i64::MAX), Some(i64::MAX));
+    fn records_only_significant_clock_skew_changes() {
+        assert_eq!(skew_update(0, 1_900), None);
+        assert_eq!(skew_update(0, -2_500), Some(-2_500));
+        assert_eq!(skew_update(-2_500, -3_000), None);
+        assert_eq!(skew_update(-2_500, -3_500), Some(-3_500));
+        assert_eq!(skew_update(-2_500, 100), Some(0));
+        assert_eq!(skew_update(i64::MIN, i64::MAX), Some(i64::MAX));
     }
 }

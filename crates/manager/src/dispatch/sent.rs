@@ -10,7 +10,7 @@ use swarm_api::assignment_change::Action;
 use swarm_api::assignments_message::Type;
 use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage, assignment};
 
-use super::content::{Key, Part, only_key};
+use super::assignments::{Key, Scope, key_only};
 use super::peer_list;
 use super::peer_list::PeerList;
 
@@ -19,7 +19,7 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
 /// State of one assignments stream.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct StreamState {
     node_id: String,
     digests: BTreeMap<Key, u64>,
     /// The last change of the peer list that it was told of.
@@ -27,10 +27,10 @@ pub(super) struct Sent {
     version: u64,
 }
 
-impl Sent {
+impl StreamState {
     /// Of a stream to this node, whose session has seen messages up to this version on another.
-    pub(super) fn after(version: u64, node_id: &str) -> Sent {
-        Sent { node_id: node_id.to_owned(), digests: BTreeMap::new(), peers: 0, version }
+    pub(super) fn new(version: u64, node_id: &str) -> StreamState {
+        StreamState { node_id: node_id.to_owned(), digests: BTreeMap::new(), peers: 0, version }
     }
 
     /// Version of the last message.
@@ -41,83 +41,83 @@ impl Sent {
     /// The first message of a stream: all there is.
     pub(super) fn complete(
         &mut self,
-        wanted: BTreeMap<Key, Assignment>,
+        desired: BTreeMap<Key, Assignment>,
         peers: &mut PeerList,
     ) -> AssignmentsMessage {
-        self.digests = wanted.iter().map(|(key, item)| (key.clone(), digest(item))).collect();
+        self.digests = desired.iter().map(|(key, item)| (key.clone(), digest(item))).collect();
         self.version += 1;
-        let (alike, itself) = self.news_of_peers(peers);
+        let (shared_changes, exclude_self) = self.peer_changes(peers);
         AssignmentsMessage {
             r#type: Type::Complete.into(),
             applies_to: 0,
             results_in: self.version,
-            changes: itself.into_iter().chain(wanted.into_values().map(update)).collect(),
-            alike,
+            changes: exclude_self.into_iter().chain(desired.into_values().map(update)).collect(),
+            shared_changes,
         }
     }
 
     /// What it has not heard of other nodes, with what takes the node itself out of that.
-    fn news_of_peers(&mut self, peers: &mut PeerList) -> (Bytes, Option<AssignmentChange>) {
+    fn peer_changes(&mut self, peers: &mut PeerList) -> (Bytes, Option<AssignmentChange>) {
         let after = std::mem::replace(&mut self.peers, peers.last());
-        let itself = peers.tells_of(&self.node_id, after);
-        (peers.since(after), itself.then(|| peer_list::without(&self.node_id)))
+        let exclude_self = peers.changed_since(&self.node_id, after);
+        (peers.since(after), exclude_self.then(|| peer_list::exclude(&self.node_id)))
     }
 
     /// What leads from what was sent to `wanted`, as far as `part` covers; nothing if nothing differs. Things come in the
     /// order of their use, and go in the opposite order.
     pub(super) fn incremental(
         &mut self,
-        part: &Part,
-        wanted: BTreeMap<Key, Assignment>,
+        scope: &Scope,
+        desired: BTreeMap<Key, Assignment>,
         peers: &mut PeerList,
     ) -> Vec<AssignmentsMessage> {
-        let (alike, itself) =
-            if part.all || part.peers { self.news_of_peers(peers) } else { Default::default() };
-        let lost = |key: &&Key| part.covers(key) && !wanted.contains_key(*key);
-        let gone: Vec<Key> = if part.all || part.own || !part.services.is_empty() {
-            self.digests.keys().rev().filter(lost).cloned().collect()
+        let (shared_changes, exclude_self) =
+            if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
+        let is_stale = |key: &&Key| scope.covers(key) && !desired.contains_key(*key);
+        let removed: Vec<Key> = if scope.all || scope.local || !scope.services.is_empty() {
+            self.digests.keys().rev().filter(is_stale).cloned().collect()
         } else {
-            let tasks = part.tasks.iter().map(|id| Key::Task(id.clone()));
-            tasks.filter(|key| lost(&key) && self.digests.contains_key(key)).collect()
+            let tasks = scope.tasks.iter().map(|id| Key::Task(id.clone()));
+            tasks.filter(|key| is_stale(&key) && self.digests.contains_key(key)).collect()
         };
-        let mut changes: Vec<AssignmentChange> = itself.into_iter().collect();
-        for (key, item) in wanted {
+        let mut changes: Vec<AssignmentChange> = exclude_self.into_iter().collect();
+        for (key, item) in desired {
             let digest = digest(&item);
             if self.digests.insert(key, digest) != Some(digest) {
                 changes.push(update(item));
             }
         }
-        for key in gone {
+        for key in removed {
             self.digests.remove(&key);
-            let assignment = Some(only_key(&key));
+            let assignment = Some(key_only(&key));
             changes.push(AssignmentChange { action: Action::Remove.into(), assignment });
         }
-        self.messages(alike, changes)
+        self.messages(shared_changes, changes)
     }
 
     /// Whether the node's networks differ from those it was told of.
-    pub(super) fn networks_differ(&self, wanted: &BTreeMap<Key, Assignment>) -> bool {
+    pub(super) fn networks_differ(&self, desired: &BTreeMap<Key, Assignment>) -> bool {
         let is_network = |key: &&Key| matches!(key, Key::Network(_));
-        !self.digests.keys().filter(is_network).eq(wanted.keys().filter(is_network))
+        !self.digests.keys().filter(is_network).eq(desired.keys().filter(is_network))
     }
 
     fn messages(
         &mut self,
-        alike: Bytes,
+        shared_changes: Bytes,
         changes: Vec<AssignmentChange>,
     ) -> Vec<AssignmentsMessage> {
         let mut messages: Vec<AssignmentsMessage> = Vec::new();
-        let mut room = MAX_MESSAGE_BYTES.saturating_sub(alike.len());
-        if !alike.is_empty() {
-            messages.push(AssignmentsMessage { alike, ..self.next() });
+        let mut remaining = MAX_MESSAGE_BYTES.saturating_sub(shared_changes.len());
+        if !shared_changes.is_empty() {
+            messages.push(AssignmentsMessage { shared_changes, ..self.next() });
         }
         for change in changes {
             let size = change.encoded_len();
-            if size > room || messages.is_empty() {
+            if size > remaining || messages.is_empty() {
                 messages.push(self.next());
-                room = MAX_MESSAGE_BYTES;
+                remaining = MAX_MESSAGE_BYTES;
             }
-            room = room.saturating_sub(size);
+            remaining = remaining.saturating_sub(size);
             if let Some(message) = messages.last_mut() {
                 message.changes.push(change);
             }

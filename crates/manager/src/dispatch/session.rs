@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::content::Part;
+use super::assignments::Scope;
 use super::progress::Progress;
 
 /// One registration of one node.
@@ -22,7 +22,7 @@ pub(super) struct Session {
     /// The address that the node calls from, if it is known.
     pub(super) remote: Option<IpAddr>,
     /// Ends with the session: replaced, missed too many heartbeats, or the leader's term is over.
-    pub(super) ended: CancellationToken,
+    pub(super) closed: CancellationToken,
     /// The session message may have changed.
     pub(super) renew: Notify,
     /// Assignments may have changed.
@@ -35,52 +35,52 @@ pub(super) struct Session {
     /// Whether the node has singletons, and after how many changes of these that was found out.
     leased: Mutex<Option<(u64, bool)>>,
     /// When what its heartbeats say was written down last.
-    noted: Mutex<Option<Instant>>,
+    last_write: Mutex<Option<Instant>>,
     /// The node has closed its side: another one may have taken its host over.
-    gone: AtomicBool,
+    disconnected: AtomicBool,
     /// Ends the stream of assignments that the node asked for last.
-    following: Mutex<CancellationToken>,
+    assignments_stream: Mutex<CancellationToken>,
 }
 
 /// Changes that a node has yet to be told of, or to apply.
 #[derive(Default)]
 struct Pending {
-    part: Part,
+    scope: Scope,
     progress: Progress,
     /// Changes of its singletons.
     singletons: u64,
 }
 
 /// What heartbeats say is written down no more often than this.
-const NOTE_PAUSE: Duration = Duration::from_secs(1);
+const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Session {
     /// The node has closed its side, and counts as alive for at least this long.
-    pub(super) fn hang_up(&self, grace: Duration) {
-        self.gone.store(true, Ordering::Relaxed);
+    pub(super) fn disconnect(&self, grace: Duration) {
+        self.disconnected.store(true, Ordering::Relaxed);
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).max(Instant::now() + grace);
     }
 
     /// The address that the node calls from, until it has closed its side.
-    pub(super) fn speaks_from(&self) -> Option<IpAddr> {
-        self.remote.filter(|_| !self.gone.load(Ordering::Relaxed))
+    pub(super) fn active_remote(&self) -> Option<IpAddr> {
+        self.remote.filter(|_| !self.disconnected.load(Ordering::Relaxed))
     }
 
     /// For a new stream of assignments: it ends when the node asks for another one. Each holds all that the
     /// node is told, and what changes is told once.
-    pub(super) fn follow(&self) -> CancellationToken {
+    pub(super) fn replace_stream(&self) -> CancellationToken {
         let next = CancellationToken::new();
-        std::mem::replace(&mut *self.following.lock(), next.clone()).cancel();
+        std::mem::replace(&mut *self.assignments_stream.lock(), next.clone()).cancel();
         next
     }
 
     /// Adds to what has to be looked at for the node. Returns the number of this change, for [`Self::settled`].
-    pub(super) fn touch(&self, part: Part) -> u64 {
+    pub(super) fn touch(&self, scope: Scope) -> u64 {
         let mut pending = self.pending.lock();
-        if !part.is_empty() {
-            pending.singletons += u64::from(part.leased);
-            pending.part.join(part);
+        if !scope.is_empty() {
+            pending.singletons += u64::from(scope.leased);
+            pending.scope.merge(scope);
             pending.progress.touch();
             self.changed.notify_one();
         }
@@ -88,20 +88,22 @@ impl Session {
     }
 
     /// Takes what has to be looked at, with the number of the last change in it.
-    pub(super) fn take_pending(&self) -> (Part, u64) {
+    pub(super) fn take_pending(&self) -> (Scope, u64) {
         let mut pending = self.pending.lock();
-        (std::mem::take(&mut pending.part), pending.progress.touched())
+        (std::mem::take(&mut pending.scope), pending.progress.touched())
     }
 
     /// Whether the node needs a lease, found out again by `look` only when its singletons have changed: it is asked for with
     /// every heartbeat, and a node may have hundreds of tasks. What was told by [`Self::touch`] is in every view that `look`
     /// then sees.
-    pub(super) fn needs_lease(&self, look: impl FnOnce() -> bool) -> bool {
+    pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
         let changes = self.pending.lock().singletons;
-        if let Some((_, known)) = self.leased.lock().filter(|(at, _)| *at == changes) {
-            return known;
+        if let Some((_, cached)) =
+            self.leased.lock().filter(|(computed_at, _)| *computed_at == changes)
+        {
+            return cached;
         }
-        let needed = look();
+        let needed = compute();
         *self.leased.lock() = Some((changes, needed));
         needed
     }
@@ -112,27 +114,27 @@ impl Session {
     }
 
     /// Messages up to this version tell the node of all changes up to this one.
-    pub(super) fn sent(&self, version: u64, change: u64) {
+    pub(super) fn record_sent(&self, version: u64, change: u64) {
         let mut pending = self.pending.lock();
-        pending.progress.sent(version, change);
+        pending.progress.record_sent(version, change);
         if let Some(settled) = pending.progress.settle() {
             self.settled.send_replace(settled);
         }
     }
 
     /// The node's networks are as this version says.
-    pub(super) fn applied(&self, version: u64) {
-        if let Some(settled) = self.pending.lock().progress.applied(version) {
+    pub(super) fn record_applied(&self, version: u64) {
+        if let Some(settled) = self.pending.lock().progress.record_applied(version) {
             self.settled.send_replace(settled);
         }
     }
 
     /// Waits until the node has applied this change; false if its session ends before.
-    pub(super) async fn settled(&self, change: u64) -> bool {
+    pub(super) async fn wait_settled(&self, change: u64) -> bool {
         let mut settled = self.settled.subscribe();
         tokio::select! {
-            _ = settled.wait_for(|known| *known >= change) => true,
-            () = self.ended.cancelled() => false,
+            _ = settled.wait_for(|count| *count >= change) => true,
+            () = self.closed.cancelled() => false,
         }
     }
 
@@ -142,17 +144,18 @@ impl Session {
     }
 
     /// Whether what a heartbeat says may be written down now; from then on it was.
-    pub(super) fn may_note(&self) -> bool {
-        let (mut noted, now) = (self.noted.lock(), Instant::now());
-        let may = noted.is_none_or(|last| now.duration_since(last) >= NOTE_PAUSE);
-        if may {
-            *noted = Some(now);
+    pub(super) fn try_reserve_write(&self) -> bool {
+        let (mut last_write, now) = (self.last_write.lock(), Instant::now());
+        let is_allowed =
+            last_write.is_none_or(|last| now.duration_since(last) >= MIN_WRITE_INTERVAL);
+        if is_allowed {
+            *last_write = Some(now);
         }
-        may
+        is_allowed
     }
 
     /// Gives back the time in which it could not be heard. Who was heard since has all of its grace already, and no more.
-    fn excuse(&self, late: Duration, grace: Duration) {
+    fn extend_for_stall(&self, late: Duration, grace: Duration) {
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline + late).min(Instant::now() + grace).max(*deadline);
     }
@@ -181,20 +184,20 @@ impl Sessions {
             id: swarm_api::id::random_id(),
             node_id: node_id.to_owned(),
             remote,
-            ended: term.child_token(),
+            closed: term.child_token(),
             renew: Notify::new(),
             changed: Notify::new(),
             pending: Mutex::default(),
             settled: watch::Sender::new(0),
             deadline: Mutex::new(Instant::now() + grace),
             leased: Mutex::default(),
-            noted: Mutex::default(),
-            gone: AtomicBool::new(false),
-            following: Mutex::default(),
+            last_write: Mutex::default(),
+            disconnected: AtomicBool::new(false),
+            assignments_stream: Mutex::default(),
         });
         let old = self.by_node.lock().insert(node_id.to_owned(), Arc::clone(&session));
         if let Some(old) = old {
-            old.ended.cancel();
+            old.closed.cancel();
         }
         session
     }
@@ -205,24 +208,24 @@ impl Sessions {
     }
 
     /// The node's session, if it has any.
-    pub(super) fn of(&self, node_id: &str) -> Option<Arc<Session>> {
+    pub(super) fn get(&self, node_id: &str) -> Option<Arc<Session>> {
         self.by_node.lock().get(node_id).cloned()
     }
 
     /// Whether the node has a session now.
-    pub(super) fn has(&self, node_id: &str) -> bool {
+    pub(super) fn contains(&self, node_id: &str) -> bool {
         self.by_node.lock().contains_key(node_id)
     }
 
     /// Ends a session, unless the node has a newer one. Returns whether it was the present one.
     pub(super) fn close(&self, session: &Session) -> bool {
-        session.ended.cancel();
+        session.closed.cancel();
         let mut by_node = self.by_node.lock();
-        let present = by_node.get(&session.node_id).is_some_and(|s| s.id == session.id);
-        if present {
+        let is_current = by_node.get(&session.node_id).is_some_and(|s| s.id == session.id);
+        if is_current {
             by_node.remove(&session.node_id);
         }
-        present
+        is_current
     }
 
     /// All sessions.
@@ -231,8 +234,8 @@ impl Sessions {
     }
 
     /// This manager could not take heartbeats for this long: the nodes get the time back.
-    pub(super) fn excuse(&self, late: Duration, grace: Duration) {
-        self.all().iter().for_each(|session| session.excuse(late, grace));
+    pub(super) fn extend_for_stall(&self, late: Duration, grace: Duration) {
+        self.all().iter().for_each(|session| session.extend_for_stall(late, grace));
     }
 
     /// Sessions whose nodes have missed their deadline.
@@ -249,17 +252,17 @@ mod tests {
     const GRACE: Duration = Duration::from_secs(4);
 
     #[tokio::test(start_paused = true)]
-    async fn a_busy_leader_excuses_silence_but_gives_nobody_more_than_their_grace() {
+    async fn stall_extends_deadlines_up_to_grace() {
         let sessions = Sessions::default();
         let term = CancellationToken::new();
         let silent = sessions.open("silent", None, &term, GRACE);
-        let heard = sessions.open("heard", None, &term, GRACE);
+        let active = sessions.open("heard", None, &term, GRACE);
         let late = Duration::from_secs(600);
         tokio::time::advance(late).await;
-        heard.extend(GRACE);
-        sessions.excuse(late, GRACE);
+        active.extend(GRACE);
+        sessions.extend_for_stall(late, GRACE);
         assert!(sessions.overdue().is_empty());
         tokio::time::advance(GRACE).await;
-        assert_eq!(sessions.overdue().len(), 2, "{} {}", silent.node_id, heard.node_id);
+        assert_eq!(sessions.overdue().len(), 2, "{} {}", silent.node_id, active.node_id);
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use prost::Message;
 use swarm_api::time::from_nanos;
 use swarm_api::{
-    EndReason, NetworkAttachment, RefusedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate, id,
+    NetworkAttachment, RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate,
+    TerminationReason, id,
 };
 use swarm_raft_store::{Store, StoreError, Transaction};
 use tokio::sync::{mpsc, oneshot};
@@ -16,13 +17,13 @@ use crate::budget::Budget;
 use crate::clock::Clock;
 
 /// How long a report waits for others: nobody notices so short a time, and one commit then serves a whole burst.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Updates taken together.
 const MAX_UPDATES: usize = 5000;
 /// Bytes of a port that a node has bound: numbers, an address and a name.
-const PORT_BYTES_MAX: usize = 256;
+const MAX_PORT_BYTES: usize = 256;
 /// Bytes of what a node says of a task's container: its id and hostname.
-const CONTAINER_BYTES_MAX: usize = 512;
+const MAX_CONTAINER_BYTES: usize = 512;
 /// Reports that may wait; agents whose report does not find room wait themselves.
 pub(super) const MAX_REPORTS: usize = 1024;
 
@@ -30,7 +31,7 @@ pub(super) const MAX_REPORTS: usize = 1024;
 pub(super) struct Report {
     pub(super) node_id: String,
     pub(super) updates: Vec<TaskStatusUpdate>,
-    pub(super) done: oneshot::Sender<Result<Vec<RefusedStatus>, StoreError>>,
+    pub(super) done: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
 }
 
 /// Writes reports until the store refuses for good.
@@ -39,18 +40,19 @@ pub(super) async fn write(
     reports: &mut mpsc::Receiver<Report>,
 ) -> Result<(), DispatchError> {
     while let Some(first) = reports.recv().await {
-        let batch = gather(first, reports).await;
-        let written = write_batch(shared, &batch).await;
+        let batch = collect_batch(first, reports).await;
+        let result = write_batch(shared, &batch).await;
         for report in batch {
-            let own = |refused: &&RefusedStatus| {
-                report.updates.iter().any(|update| update.task_id == refused.task_id)
+            let is_in_report = |rejected: &&RejectedStatus| {
+                report.updates.iter().any(|update| update.task_id == rejected.task_id)
             };
-            let answer = written.as_ref().map(|refused| refused.iter().filter(own).cloned());
+            let response =
+                result.as_ref().map(|rejected| rejected.iter().filter(is_in_report).cloned());
             // An agent that does not wait any more reports again.
-            let _ = report.done.send(answer.map(Iterator::collect).map_err(StoreError::clone));
+            let _ = report.done.send(response.map(Iterator::collect).map_err(StoreError::clone));
         }
-        if let Err(error) = written
-            && error.ends_leadership()
+        if let Err(error) = result
+            && error.is_leadership_lost()
         {
             return Err(DispatchError::Store(error));
         }
@@ -58,9 +60,9 @@ pub(super) async fn write(
     Ok(())
 }
 
-async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RefusedStatus>, StoreError> {
-    let each = batch.iter().flat_map(|r| r.updates.iter().map(|u| (r.node_id.as_str(), u)));
-    record(&shared.store, &shared.clock, &each.collect::<Vec<_>>()).await
+async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
+    let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (r.node_id.as_str(), u)));
+    record(&shared.store, &shared.clock, &updates.collect::<Vec<_>>()).await
 }
 
 /// Writes what nodes say of their tasks, one commit's worth at a time: each writes its whole task. Gives those that no commit
@@ -69,24 +71,24 @@ pub(crate) async fn record(
     store: &Store,
     clock: &Clock,
     updates: &[(&str, &TaskStatusUpdate)],
-) -> Result<Vec<RefusedStatus>, StoreError> {
-    let (mut rest, mut refused) = (updates, Vec::new());
+) -> Result<Vec<RejectedStatus>, StoreError> {
+    let (mut rest, mut rejected) = (updates, Vec::new());
     while let Some(first) = rest.first() {
         let now = clock.now_nanos();
-        let written = store.transact(now, |tx| write_some(tx, rest, now)).await;
-        let settled = match written {
-            Ok(written) => written,
+        let result = store.transact(now, |tx| write_some(tx, rest, now)).await;
+        let processed = match result {
+            Ok(count) => count,
             // A commit takes more than one only while they fit: the first alone is too large.
             Err(error @ StoreError::TooLarge { .. }) => {
                 let (task_id, reason) = (first.1.task_id.clone(), error.to_string());
-                refused.push(RefusedStatus { task_id, reason });
+                rejected.push(RejectedStatus { task_id, reason });
                 1
             }
             Err(error) => return Err(error),
         };
-        rest = &rest[settled..];
+        rest = &rest[processed..];
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
 /// Writes as many as fit into one commit, at least one. Returns how many.
@@ -97,7 +99,7 @@ fn write_some(
 ) -> Result<usize, StoreError> {
     let mut budget = Budget::new();
     for (index, (node_id, update)) in updates.iter().enumerate() {
-        let Some(task) = changed(tx, node_id, update, now) else { continue };
+        let Some(task) = apply_update(tx, node_id, update, now) else { continue };
         if !budget.take(task.encoded_len()) {
             return Ok(index);
         }
@@ -106,12 +108,12 @@ fn write_some(
     Ok(updates.len())
 }
 
-async fn gather(first: Report, reports: &mut mpsc::Receiver<Report>) -> Vec<Report> {
+async fn collect_batch(first: Report, reports: &mut mpsc::Receiver<Report>) -> Vec<Report> {
     let mut count = first.updates.len();
     let mut batch = vec![first];
-    let until = tokio::time::Instant::now() + GATHER;
+    let deadline = tokio::time::Instant::now() + BATCH_DELAY;
     while count < MAX_UPDATES {
-        match tokio::time::timeout_at(until, reports.recv()).await {
+        match tokio::time::timeout_at(deadline, reports.recv()).await {
             Ok(Some(report)) => {
                 count += report.updates.len();
                 batch.push(report);
@@ -124,41 +126,48 @@ async fn gather(first: Report, reports: &mut mpsc::Receiver<Report>) -> Vec<Repo
 
 /// The task with the update, unless that is late: of a task that is gone, or a state that the task has left behind. Times
 /// are the leader's: agents' clocks differ, and delays are counted from these.
-fn changed(tx: &Transaction, node_id: &str, update: &TaskStatusUpdate, now: i64) -> Option<Task> {
+fn apply_update(
+    tx: &Transaction,
+    node_id: &str,
+    update: &TaskStatusUpdate,
+    now: i64,
+) -> Option<Task> {
     let task = tx.view().get::<Task>(&update.task_id)?;
     if task.node_id != *node_id {
         return None;
     }
-    let status = accepted(task, update.status.as_ref()?);
-    if !is_news(task, &status) {
+    let status = sanitize(task, update.status.as_ref()?);
+    if !is_change(task, &status) {
         return None;
     }
     let mut task = task.clone();
     let advances = status.state() > task.state();
-    let had = task.status.as_ref().and_then(|s| s.timestamp);
-    let timestamp = if advances { Some(from_nanos(now)) } else { had };
+    let previous = task.status.as_ref().and_then(|s| s.timestamp);
+    let timestamp = if advances { Some(from_nanos(now)) } else { previous };
     if advances && status.state() == TaskState::Running {
         task.running_since = timestamp;
     } else if task.state() == TaskState::Running && task.running_since.is_none() {
         // A manager of an older release wrote that it runs, without this field.
-        task.running_since = had;
+        task.running_since = previous;
     }
-    task.networks.retain(|attachment| !has_left(attachment, &status));
+    task.networks.retain(|attachment| !is_detached(attachment, &status));
     task.status = Some(TaskStatus { timestamp, ..status });
     Some(task)
 }
 
 /// What is kept of a status: texts of a few sentences, and no more ports and networks than the task has.
-fn accepted(task: &Task, status: &TaskStatus) -> TaskStatus {
+fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
     // Only managers evict tasks, and only what ran can end with its node.
-    if status.end_reason() != EndReason::NodeRestarted || task.state() != TaskState::Running {
-        status.set_end_reason(EndReason::Unspecified);
+    if status.termination_reason() != TerminationReason::NodeRestarted
+        || task.state() != TaskState::Running
+    {
+        status.set_termination_reason(TerminationReason::Unspecified);
     }
-    status.shorten();
+    status.truncate_messages();
     status.host_ports.truncate(task.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len()));
-    status.host_ports.retain(|port| port.encoded_len() <= PORT_BYTES_MAX);
-    if status.container.as_ref().is_some_and(|c| c.encoded_len() > CONTAINER_BYTES_MAX) {
+    status.host_ports.retain(|port| port.encoded_len() <= MAX_PORT_BYTES);
+    if status.container.as_ref().is_some_and(|c| c.encoded_len() > MAX_CONTAINER_BYTES) {
         status.container = None;
     }
     let prefix = id::container_prefix(&task.id);
@@ -168,24 +177,26 @@ fn accepted(task: &Task, status: &TaskStatus) -> TaskStatus {
         // The ID could be another task's, and would redirect `exec` and DNS lookups to this node.
         container.container_id.clear();
     }
-    status.connected.retain(|id| task.networks.iter().any(|own| own.network_id == *id));
+    status
+        .connected_networks
+        .retain(|id| task.networks.iter().any(|attachment| attachment.network_id == *id));
     status
 }
 
 /// Whether the task is out of a network that it was to leave.
-fn has_left(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
-    attachment.leaving && !status.connected.contains(&attachment.network_id)
+fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
+    attachment.detaching && !status.connected_networks.contains(&attachment.network_id)
 }
 
-fn is_news(task: &Task, status: &TaskStatus) -> bool {
+fn is_change(task: &Task, status: &TaskStatus) -> bool {
     let reportable = TaskState::Assigned..=TaskState::Rejected;
     if !reportable.contains(&status.state()) || task.is_terminal() {
         return false;
     }
-    let same = |had: &TaskStatus| {
-        let timestamp = had.timestamp;
-        TaskStatus { timestamp, ..status.clone() } == *had
+    let same = |previous: &TaskStatus| {
+        let timestamp = previous.timestamp;
+        TaskStatus { timestamp, ..status.clone() } == *previous
     };
-    let leaves = task.networks.iter().any(|attachment| has_left(attachment, status));
-    status.state() >= task.state() && (leaves || !task.status.as_ref().is_some_and(same))
+    let detaches = task.networks.iter().any(|attachment| is_detached(attachment, status));
+    status.state() >= task.state() && (detaches || !task.status.as_ref().is_some_and(same))
 }

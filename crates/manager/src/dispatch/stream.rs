@@ -7,85 +7,91 @@ use swarm_api::{AssignmentsMessage, NodeState, SessionMessage};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::content::{Part, part_of};
-use super::liveness::{RESTART, declare, period};
-use super::register::message;
-use super::sent::Sent;
+use super::assignments::{Scope, assignments_in_scope};
+use super::liveness::{RESTART_GRACE, period, update_states};
+use super::register::session_message;
+use super::sent::StreamState;
 use super::session::Session;
-use super::{Common, INVALID, Shared};
+use super::{Common, SESSION_INVALID, Shared};
 use crate::error::ApiError;
 
 /// Messages on their way to one agent; more would only be stale.
-pub(super) const DEPTH: usize = 4;
+pub(super) const BUFFER_SIZE: usize = 4;
 
 /// Sends the session message first and on every change, until the session or the agent's interest ends.
 pub(super) async fn session(
     shared: Arc<Shared>,
     session: Arc<Session>,
-    to: mpsc::Sender<Result<SessionMessage, Status>>,
+    sender: mpsc::Sender<Result<SessionMessage, Status>>,
 ) {
     let mut last = None;
     loop {
         let (view, managers) = {
             let Common { peers, .. } = &mut *shared.common.lock().await;
             let view = shared.store.view();
-            peers.follow(&view);
+            peers.advance(&view);
             (view, peers.managers())
         };
-        let Some(next) = message(&view, managers, &session) else {
+        let Some(next) = session_message(&view, managers, &session) else {
             shared.sessions.close(&session);
-            let gone = ApiError::NodeRemoved(session.node_id.clone());
-            return say_last(&to, gone.into());
+            let error = ApiError::NodeRemoved(session.node_id.clone());
+            return send_final(&sender, error.into());
         };
         if last.as_ref() != Some(&next) {
             last = Some(next.clone());
-            match push(&session, &to, next).await {
-                Push::Taken => {}
-                Push::HungUp => return hung_up(&shared, &session).await,
-                Push::Ended => return say_last(&to, Status::unavailable(INVALID)),
+            match push(&session, &sender, next).await {
+                SendOutcome::Sent => {}
+                SendOutcome::Disconnected => return handle_disconnect(&shared, &session).await,
+                SendOutcome::SessionClosed => {
+                    return send_final(&sender, Status::unavailable(SESSION_INVALID));
+                }
             }
         }
         tokio::select! {
             () = session.renew.notified() => {}
-            () = session.ended.cancelled() => return say_last(&to, Status::unavailable(INVALID)),
-            () = to.closed() => return hung_up(&shared, &session).await,
+            () = session.closed.cancelled() => return send_final(&sender, Status::unavailable(SESSION_INVALID)),
+            () = sender.closed() => return handle_disconnect(&shared, &session).await,
         }
     }
 }
 
 /// How sending a message ended.
 #[derive(Debug, PartialEq)]
-enum Push {
-    Taken,
-    HungUp,
-    Ended,
+enum SendOutcome {
+    Sent,
+    Disconnected,
+    SessionClosed,
 }
 
 /// Hands a message over as soon as the agent takes it; a session that ends does not wait for an agent that is stuck.
-async fn push<T>(session: &Session, to: &mpsc::Sender<Result<T, Status>>, message: T) -> Push {
+async fn push<T>(
+    session: &Session,
+    sender: &mpsc::Sender<Result<T, Status>>,
+    message: T,
+) -> SendOutcome {
     tokio::select! {
-        taken = to.send(Ok(message)) => if taken.is_ok() { Push::Taken } else { Push::HungUp },
-        () = session.ended.cancelled() => Push::Ended,
+        result = sender.send(Ok(message)) => if result.is_ok() { SendOutcome::Sent } else { SendOutcome::Disconnected },
+        () = session.closed.cancelled() => SendOutcome::SessionClosed,
     }
 }
 
 /// Sends the reason why the stream ends, if there is room for it. The agent sees the end in any case.
-fn say_last<T>(to: &mpsc::Sender<Result<T, Status>>, why: Status) {
-    let _ = to.try_send(Err(why));
+fn send_final<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status) {
+    let _ = sender.try_send(Err(status));
 }
 
 /// The agent has closed its stream. If it is not back within one heartbeat, the node is written down as disconnected; it is down
 /// only when its session's deadline has passed.
-async fn hung_up(shared: &Shared, session: &Session) {
-    session.hang_up(RESTART);
+async fn handle_disconnect(shared: &Shared, session: &Session) {
+    session.disconnect(RESTART_GRACE);
     tokio::select! {
-        () = session.ended.cancelled() => return,
+        () = session.closed.cancelled() => return,
         () = tokio::time::sleep(period(&shared.store.view())) => {}
     }
     let node = [session.node_id.clone()];
-    let present = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
-    let (state, why) = (NodeState::NodeDisconnected, "session closed by the node");
-    if let Err(error) = declare(shared, &node, state, why, present).await {
+    let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
+    let (state, reason) = (NodeState::NodeDisconnected, "session closed by the node");
+    if let Err(error) = update_states(shared, &node, state, reason, is_current).await {
         tracing::debug!(%error, "could not write that a node is disconnected");
     }
 }
@@ -94,54 +100,62 @@ async fn hung_up(shared: &Shared, session: &Session) {
 pub(super) async fn assignments(
     shared: Arc<Shared>,
     session: Arc<Session>,
-    to: mpsc::Sender<Result<AssignmentsMessage, Status>>,
+    sender: mpsc::Sender<Result<AssignmentsMessage, Status>>,
 ) {
-    let mut sent = Sent::after(session.version(), &session.node_id);
-    let first = everything(&shared, &session, &mut sent).await;
-    if push(&session, &to, first).await != Push::Taken {
-        return say_last(&to, Status::unavailable(INVALID));
+    let mut sent = StreamState::new(session.version(), &session.node_id);
+    let first = complete_message(&shared, &session, &mut sent).await;
+    if push(&session, &sender, first).await != SendOutcome::Sent {
+        return send_final(&sender, Status::unavailable(SESSION_INVALID));
     }
     loop {
         tokio::select! {
             () = session.changed.notified() => {}
-            () = session.ended.cancelled() => return say_last(&to, Status::unavailable(INVALID)),
-            () = to.closed() => return,
+            () = session.closed.cancelled() => return send_final(&sender, Status::unavailable(SESSION_INVALID)),
+            () = sender.closed() => return,
         }
-        for message in changes(&shared, &session, &mut sent).await {
-            if push(&session, &to, message).await != Push::Taken {
-                return say_last(&to, Status::unavailable(INVALID));
+        for message in incremental_messages(&shared, &session, &mut sent).await {
+            if push(&session, &sender, message).await != SendOutcome::Sent {
+                return send_final(&sender, Status::unavailable(SESSION_INVALID));
             }
         }
     }
 }
 
-async fn everything(shared: &Shared, session: &Session, sent: &mut Sent) -> AssignmentsMessage {
+async fn complete_message(
+    shared: &Shared,
+    session: &Session,
+    sent: &mut StreamState,
+) -> AssignmentsMessage {
     let Common { endpoints, peers } = &mut *shared.common.lock().await;
     // What is pending is in the view that is looked at next.
     let (_, change) = session.take_pending();
     let view = shared.store.view();
-    peers.follow(&view);
-    let all = part_of(&view, endpoints, &session.node_id, &Part::all());
+    peers.advance(&view);
+    let all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
     let first = sent.complete(all, peers);
-    session.sent(sent.version(), change);
+    session.record_sent(sent.version(), change);
     first
 }
 
-async fn changes(shared: &Shared, session: &Session, sent: &mut Sent) -> Vec<AssignmentsMessage> {
+async fn incremental_messages(
+    shared: &Shared,
+    session: &Session,
+    sent: &mut StreamState,
+) -> Vec<AssignmentsMessage> {
     let Common { endpoints, peers } = &mut *shared.common.lock().await;
-    let (mut part, change) = session.take_pending();
-    if part.is_empty() {
+    let (mut scope, change) = session.take_pending();
+    if scope.is_empty() {
         return Vec::new();
     }
     let view = shared.store.view();
-    peers.follow(&view);
-    let mut wanted = part_of(&view, endpoints, &session.node_id, &part);
+    peers.advance(&view);
+    let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     // Another set of networks means other endpoints and other addresses of peers.
-    if part.own && !part.all && sent.networks_differ(&wanted) {
-        part = Part::all();
-        wanted = part_of(&view, endpoints, &session.node_id, &part);
+    if scope.local && !scope.all && sent.networks_differ(&desired) {
+        scope = Scope::all();
+        desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     }
-    let messages = sent.incremental(&part, wanted, peers);
-    session.sent(sent.version(), change);
+    let messages = sent.incremental(&scope, desired, peers);
+    session.record_sent(sent.version(), change);
     messages
 }

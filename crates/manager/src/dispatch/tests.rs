@@ -16,17 +16,17 @@ use tonic::{Code, Request};
 use super::*;
 use crate::reconcile::tests::World;
 
+mod assignment_set;
 mod containment;
-mod content;
 mod draining;
-mod registering;
-mod reporting;
-mod telling;
+mod sessions;
+mod status_reports;
+mod streaming;
 
 /// A dispatcher that runs; it ends when this is dropped.
 struct Term {
     dispatcher: Dispatcher,
-    _ends: DropGuard,
+    _guard: DropGuard,
 }
 
 /// A clock that goes with tokio's, from the time of a new [`World`] on.
@@ -35,14 +35,15 @@ fn clock() -> Clock {
     Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_secs(1000) + start.elapsed())
 }
 
-fn lead(store: &Store) -> Term {
+fn start_term(store: &Store) -> Term {
     let term = CancellationToken::new();
-    let dispatcher = Dispatcher::by(store.clone(), Managers::Standalone, clock(), term.clone());
+    let dispatcher =
+        Dispatcher::with_managers(store.clone(), Managers::Standalone, clock(), term.clone());
     tokio::spawn(dispatcher.clone().run());
-    Term { dispatcher, _ends: term.drop_guard() }
+    Term { dispatcher, _guard: term.drop_guard() }
 }
 
-fn from<T>(node: &str, message: T) -> Request<T> {
+fn request_from<T>(node: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let (node_id, cluster_id) = (node.to_owned(), "cluster".to_owned());
     let role = swarm_api::NodeRole::Worker;
@@ -55,16 +56,18 @@ impl Term {
     async fn open(&self, node: &str) -> Agent {
         let view = self.dispatcher.shared.store.view();
         let description = view.get::<Node>(node).and_then(|n| n.description.clone());
-        let request = from(node, SessionRequest { description });
+        let request = request_from(node, SessionRequest { description });
         let mut messages = self.dispatcher.session(request).await.unwrap().into_inner();
         let first = messages.next().await.unwrap().unwrap();
         Agent { node: node.into(), session: first.session_id.clone(), first, messages }
     }
 
-    async fn beat(&self, agent: &Agent) -> Result<(), Status> {
+    async fn heartbeat(&self, agent: &Agent) -> Result<(), Status> {
         let session_id = agent.session.clone();
-        let request =
-            from(&agent.node, HeartbeatRequest { session_id, ..HeartbeatRequest::default() });
+        let request = request_from(
+            &agent.node,
+            HeartbeatRequest { session_id, ..HeartbeatRequest::default() },
+        );
         self.dispatcher.heartbeat(request).await.map(drop)
     }
 
@@ -72,23 +75,23 @@ impl Term {
         &self,
         agent: &Agent,
         reports: &[(&str, TaskState)],
-    ) -> Result<Vec<RefusedStatus>, Status> {
+    ) -> Result<Vec<RejectedStatus>, Status> {
         let update = |(task, state): &(&str, TaskState)| TaskStatusUpdate {
             task_id: (*task).into(),
             status: Some(TaskStatus { state: (*state).into(), ..TaskStatus::default() }),
         };
-        self.tell(agent, reports.iter().map(update).collect()).await
+        self.send_updates(agent, reports.iter().map(update).collect()).await
     }
 
-    async fn tell(
+    async fn send_updates(
         &self,
         agent: &Agent,
         updates: Vec<TaskStatusUpdate>,
-    ) -> Result<Vec<RefusedStatus>, Status> {
+    ) -> Result<Vec<RejectedStatus>, Status> {
         let session_id = agent.session.clone();
-        let request = from(&agent.node, UpdateTaskStatusRequest { session_id, updates });
-        let answer = self.dispatcher.update_task_status(request).await?;
-        Ok(answer.into_inner().refused)
+        let request = request_from(&agent.node, UpdateTaskStatusRequest { session_id, updates });
+        let response = self.dispatcher.update_task_status(request).await?;
+        Ok(response.into_inner().rejected)
     }
 
     async fn assignments(
@@ -96,7 +99,7 @@ impl Term {
         agent: &Agent,
     ) -> ReceiverStream<Result<AssignmentsMessage, Status>> {
         let session_id = agent.session.clone();
-        let request = from(&agent.node, AssignmentsRequest { session_id });
+        let request = request_from(&agent.node, AssignmentsRequest { session_id });
         self.dispatcher.assignments(request).await.unwrap().into_inner()
     }
 }
@@ -113,7 +116,7 @@ fn state(world: &World, node: &str) -> NodeState {
 }
 
 /// Lets this much time pass.
-async fn seconds(seconds: f64) {
+async fn sleep_secs(seconds: f64) {
     let end = tokio::time::Instant::now() + Duration::from_secs_f64(seconds);
     while tokio::time::Instant::now() < end {
         tokio::time::sleep_until(end).await;

@@ -18,11 +18,11 @@ mod guard;
 mod rules;
 
 pub use guard::AuthService;
-pub use rules::{Effect, audience, effect};
+pub use rules::{Effect, effect, required_role};
 
 /// Who may make a call.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Audience {
+pub enum RequiredRole {
     /// Anyone, also without a certificate.
     Anyone,
     /// Any node of the cluster, about itself.
@@ -40,24 +40,27 @@ pub enum Audience {
     Host,
 }
 
-impl Audience {
+impl RequiredRole {
     /// Refuses a client that is not of the audience of the call at `path`.
-    pub fn admit(self, client: &ApiClient, path: &str) -> Result<(), Status> {
+    pub fn check_client(self, client: &ApiClient, path: &str) -> Result<(), Status> {
         let role = client.role();
-        let (wanted, is_admitted) = match self {
+        let (allowed, is_allowed) = match self {
             Self::Anyone | Self::Viewers => return Ok(()),
             Self::Operators => ("operators and admins", role != ClientRole::Viewer),
             Self::Admins => ("admins", role == ClientRole::Admin),
             Self::Host => ("root on the node itself", false),
             Self::Nodes | Self::Peers => ("nodes", false),
         };
-        if is_admitted {
+        if is_allowed {
             return Ok(());
         }
         let call = path.rsplit('/').next().unwrap_or_default();
-        let text =
-            format!("client {} has the role {}: {call} is for {wanted}", client.name, role.word());
-        Err(Status::permission_denied(text))
+        let message = format!(
+            "client {} has the role {}: {call} is for {allowed}",
+            client.name,
+            role.as_str()
+        );
+        Err(Status::permission_denied(message))
     }
 }
 
@@ -77,21 +80,26 @@ impl Authorizer {
     }
 
     /// Tells `recorder` which clients were refused what.
-    pub fn recorded_by(self, recorder: Recorder) -> Self {
+    pub fn with_recorder(self, recorder: Recorder) -> Self {
         Self { recorder, ..self }
     }
 
     /// Refuses a caller who is not of the audience, by what this manager knows now.
-    pub fn judge(&self, caller: &Caller, audience: Audience) -> Result<(), Status> {
-        judge(&self.store.view(), &self.cluster_id, caller, audience)
+    pub fn authorize(&self, caller: &Caller, required: RequiredRole) -> Result<(), Status> {
+        authorize(&self.store.view(), &self.cluster_id, caller, required)
     }
 
-    fn judge_call(&self, caller: &Caller, audience: Audience, path: &str) -> Result<(), Status> {
+    fn authorize_call(
+        &self,
+        caller: &Caller,
+        required: RequiredRole,
+        path: &str,
+    ) -> Result<(), Status> {
         match caller {
-            Caller::Client { client_id } if audience != Audience::Anyone => {
-                audience.admit(client_of(&self.store.view(), client_id)?, path)
+            Caller::Client { client_id } if required != RequiredRole::Anyone => {
+                required.check_client(find_client(&self.store.view(), client_id)?, path)
             }
-            _ => self.judge(caller, audience),
+            _ => self.authorize(caller, required),
         }
     }
 
@@ -101,20 +109,20 @@ impl Authorizer {
     pub fn check(&self, request: &mut http::Request<Body>) -> Result<Option<PendingEvent>, Status> {
         let path = request.uri().path();
         let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
-        let Some(audience) = audience(path) else {
+        let Some(required) = required_role(path) else {
             return Err(Status::unimplemented(format!("there is no call {path} here")));
         };
-        let verdict = self.judge_call(caller, audience, path);
-        let is_recorded = match verdict {
+        let result = self.authorize_call(caller, required, path);
+        let is_recorded = match result {
             Ok(()) => matches!(effect(path), Some(Effect::Audited | Effect::AuditedFirst)),
             Err(_) => matches!(caller, Caller::Client { .. }),
         };
         if !is_recorded {
-            return verdict.map(|()| None);
+            return result.map(|()| None);
         }
         let origin = self.recorder.origin(&self.store.view(), request.extensions());
         let event = self.recorder.begin(request, origin, self.clock.now_nanos());
-        match verdict {
+        match result {
             Ok(()) => Ok(Some(event)),
             Err(denial) => {
                 event.fail(&denial);
@@ -126,21 +134,23 @@ impl Authorizer {
     /// The release of the node, if it is older than this manager's.
     pub fn older_release(&self, node_id: &str) -> Option<String> {
         let view = self.store.view();
-        view.get::<Node>(node_id).filter(|node| !node.is_present()).map(Node::release)
+        view.get::<Node>(node_id)
+            .filter(|node| !node.supports_all_features())
+            .map(Node::describe_version)
     }
 }
 
 /// The client of this id, if it may still call.
-fn client_of<'v>(view: &'v View, client_id: &str) -> Result<&'v ApiClient, Status> {
-    let known = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
-    let client = known.iter().find(|client| client.id == client_id);
+fn find_client<'v>(view: &'v View, client_id: &str) -> Result<&'v ApiClient, Status> {
+    let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
+    let client = clients.iter().find(|client| client.id == client_id);
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
 }
 
 /// The client that sent a request; `None` if it was somebody who may do everything. Whether it may call was decided before.
 pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<ApiClient>, Status> {
     match request.extensions().get::<Caller>() {
-        Some(Caller::Client { client_id }) => Ok(Some(client_of(view, client_id)?.clone())),
+        Some(Caller::Client { client_id }) => Ok(Some(find_client(view, client_id)?.clone())),
         _ => Ok(None),
     }
 }
@@ -157,15 +167,20 @@ pub fn calling_node<T>(request: &Request<T>) -> Result<String, Status> {
 }
 
 /// Refuses callers by certificate and stored node.
-fn judge(view: &View, cluster: &str, caller: &Caller, audience: Audience) -> Result<(), Status> {
-    if audience == Audience::Anyone {
+fn authorize(
+    view: &View,
+    cluster: &str,
+    caller: &Caller,
+    required: RequiredRole,
+) -> Result<(), Status> {
+    if required == RequiredRole::Anyone {
         return Ok(());
     }
     let (node_id, role, cluster_id) = match caller {
         Caller::Anonymous => {
             return Err(Status::unauthenticated("this call needs a certificate of the swarm"));
         }
-        Caller::Local => return judge_local(audience),
+        Caller::Local => return authorize_local(required),
         Caller::Client { .. } => {
             return Err(Status::permission_denied("this call is for nodes of the swarm"));
         }
@@ -179,12 +194,12 @@ fn judge(view: &View, cluster: &str, caller: &Caller, audience: Audience) -> Res
     if is_removed(view, node_id) {
         return Err(ApiError::NodeRemoved(node_id.clone()).into());
     }
-    let manager = match audience {
-        Audience::Nodes => return judge_member(view, node_id),
-        Audience::Host => {
+    let manager = match required {
+        RequiredRole::Nodes => return authorize_member(view, node_id),
+        RequiredRole::Host => {
             return Err(Status::permission_denied("only root on the node itself may call this"));
         }
-        Audience::Peers => role == NodeRole::Manager && !was_manager(view, node_id),
+        RequiredRole::Peers => role == NodeRole::Manager && !was_manager(view, node_id),
         _ => role == NodeRole::Manager && is_manager(view, node_id),
     };
     if manager {
@@ -196,18 +211,20 @@ fn judge(view: &View, cluster: &str, caller: &Caller, audience: Audience) -> Res
     }
 }
 
-fn judge_local(audience: Audience) -> Result<(), Status> {
-    match audience {
-        Audience::Peers => {
+fn authorize_local(required: RequiredRole) -> Result<(), Status> {
+    match required {
+        RequiredRole::Peers => {
             Err(Status::permission_denied("this call needs a manager's certificate"))
         }
-        Audience::Nodes => Err(Status::permission_denied("this call needs a node's certificate")),
+        RequiredRole::Nodes => {
+            Err(Status::permission_denied("this call needs a node's certificate"))
+        }
         _ => Ok(()),
     }
 }
 
 /// Refuses nodes that are not stored: a certificate can be valid for longer than the removal of its node is remembered.
-fn judge_member(view: &View, node_id: &str) -> Result<(), Status> {
+fn authorize_member(view: &View, node_id: &str) -> Result<(), Status> {
     if view.get::<Node>(node_id).is_some() || view.cluster().is_none() {
         Ok(())
     } else {

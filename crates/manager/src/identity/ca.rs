@@ -18,7 +18,7 @@ use crate::identity::authorize::{calling_node, is_removed};
 use crate::identity::hostname;
 use crate::object_id;
 use failures::FailureLimit;
-use join_rate::{JoinRate, NODES_MAX};
+use join_rate::{JoinRate, MAX_NODES};
 
 pub use recovery::Recovery;
 pub use signer::{Signer, issuing_digest, trusted_roots};
@@ -55,28 +55,37 @@ impl NodeCa {
         request: IssueCertificateRequest,
         audited: &audit::ObjectName,
     ) -> Result<IssueCertificateResponse, ApiError> {
-        name::host(&request.hostname).map_err(|e| ApiError::Invalid(e.to_string()))?;
+        name::validate_node_hostname(&request.hostname)
+            .map_err(|e| ApiError::Invalid(e.to_string()))?;
         let now = self.clock.now();
-        let node_id = object_id::of_request(&request.csr_der);
+        let node_id = object_id::from_request(&request.csr_der);
         // A wrong token must not cost a transaction.
-        let known = self.store.view().cluster().map(|c| role_of(c, &request.token).is_some());
-        if !known.ok_or_else(ApiError::preparing)? {
-            return Err(self.refuse_token(now));
+        let is_valid = self.store.view().cluster().map(|c| token_role(c, &request.token).is_some());
+        if !is_valid.ok_or_else(ApiError::initializing)? {
+            return Err(self.reject_token(now));
         }
         if self.store.view().get::<Node>(&node_id).is_none() {
-            self.refuse_flood(now)?;
+            self.check_join_limits(now)?;
             // An anonymous call is audited only if it has an object. The join rate therefore bounds these events.
             audited.set(format!("node {}", request.hostname));
         }
         let issued = self.store.transact(self.clock.now_nanos(), |tx| {
             let view = tx.view().clone();
-            let cluster = view.cluster().ok_or_else(ApiError::preparing)?;
-            let role = role_of(cluster, &request.token).ok_or_else(|| self.refuse_token(now))?;
+            let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+            let role = token_role(cluster, &request.token).ok_or_else(|| self.reject_token(now))?;
             if let Some(node) = view.get::<Node>(&node_id) {
                 // The role may have changed since the first attempt.
-                return answer(&view, cluster, &request.csr_der, &node_id, node.role(), now);
+                return issue_node_certificate(
+                    &view,
+                    cluster,
+                    &request.csr_der,
+                    &node_id,
+                    node.role(),
+                    now,
+                );
             }
-            let answer = answer(&view, cluster, &request.csr_der, &node_id, role, now)?;
+            let issued =
+                issue_node_certificate(&view, cluster, &request.csr_der, &node_id, role, now)?;
             let spec = NodeSpec {
                 annotations: Some(Annotations::default()),
                 desired_role: role.into(),
@@ -85,7 +94,7 @@ impl NodeCa {
             let mut node = new_node(&node_id, &request.hostname, spec);
             hostname::claim(&view, &Node::default(), &mut node, None);
             tx.create(node)?;
-            Ok::<_, ApiError>(answer)
+            Ok::<_, ApiError>(issued)
         });
         let issued = issued.await?;
         let data_path_port = self.store.view().cluster().map_or(0, |c| c.data_path_port);
@@ -99,16 +108,16 @@ impl NodeCa {
     }
 
     /// Limits how many nodes can join in a short time.
-    fn refuse_flood(&self, now: SystemTime) -> Result<(), ApiError> {
-        if self.store.view().count::<Node>() >= NODES_MAX {
+    fn check_join_limits(&self, now: SystemTime) -> Result<(), ApiError> {
+        if self.store.view().count::<Node>() >= MAX_NODES {
             return Err(ApiError::Conflict(format!(
-                "the swarm has {NODES_MAX} nodes, as many as it may: remove some that are gone"
+                "the swarm has {MAX_NODES} nodes, as many as it may: remove some that are gone"
             )));
         }
-        if self.join_rate.lock().take(now) {
+        if self.join_rate.lock().try_acquire(now) {
             Ok(())
         } else {
-            Err(ApiError::TooOften(
+            Err(ApiError::RateLimited(
                 "too many nodes have joined of late: try again in a minute; if they are not yours, \
                  rotate the join tokens"
                     .into(),
@@ -117,41 +126,41 @@ impl NodeCa {
     }
 
     /// The refusal of a wrong token. Valid tokens are always accepted.
-    fn refuse_token(&self, now: SystemTime) -> ApiError {
-        let text = "a valid join token is necessary to join this cluster: ask a manager with \
+    fn reject_token(&self, now: SystemTime) -> ApiError {
+        let message = "a valid join token is necessary to join this cluster: ask a manager with \
              `swarmctl join-token worker` or `swarmctl join-token manager`";
-        self.refuse(now, ApiError::Denied(text.into()))
+        self.record_failure(now, ApiError::Denied(message.into()))
     }
 
     /// Returns `why`, or after too many failures only that.
-    fn refuse(&self, now: SystemTime, why: ApiError) -> ApiError {
+    fn record_failure(&self, now: SystemTime, error: ApiError) -> ApiError {
         let mut failures = self.failures.lock();
-        if failures.count(now) {
-            why
+        if failures.record(now) {
+            error
         } else {
-            ApiError::TooOften("too many failed attempts to join: wait a minute".into())
+            ApiError::RateLimited("too many failed attempts to join: wait a minute".into())
         }
     }
 
-    fn renew(&self, node_id: &str, csr_der: &[u8]) -> Result<Issued, ApiError> {
+    fn renew(&self, node_id: &str, csr_der: &[u8]) -> Result<IssuedCertificate, ApiError> {
         let view = self.store.view();
-        let cluster = view.cluster().ok_or_else(ApiError::preparing)?;
-        renewed(&view, cluster, node_id, csr_der, self.clock.now())
+        let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+        issue_for_member(&view, cluster, node_id, csr_der, self.clock.now())
     }
 }
 
 /// A certificate with its role and roots.
-type Issued = RenewCertificateResponse;
+type IssuedCertificate = RenewCertificateResponse;
 
 /// A certificate for a member, with the role that it has now.
-fn renewed(
+fn issue_for_member(
     view: &View,
     cluster: &Cluster,
     node_id: &str,
     csr_der: &[u8],
     now: SystemTime,
-) -> Result<Issued, ApiError> {
-    answer(view, cluster, csr_der, node_id, member(view, node_id)?.role(), now)
+) -> Result<IssuedCertificate, ApiError> {
+    issue_node_certificate(view, cluster, csr_der, node_id, member(view, node_id)?.role(), now)
 }
 
 fn member<'v>(view: &'v View, node_id: &str) -> Result<&'v Node, ApiError> {
@@ -169,23 +178,24 @@ pub(crate) fn sign(
     role: NodeRole,
     now: SystemTime,
 ) -> Result<String, ApiError> {
-    answer(view, cluster, csr_der, node_id, role, now).map(|issued| issued.certificate_pem)
+    issue_node_certificate(view, cluster, csr_der, node_id, role, now)
+        .map(|issued| issued.certificate_pem)
 }
 
-fn answer(
+fn issue_node_certificate(
     view: &View,
     cluster: &Cluster,
     csr_der: &[u8],
     node_id: &str,
     role: NodeRole,
     now: SystemTime,
-) -> Result<Issued, ApiError> {
+) -> Result<IssuedCertificate, ApiError> {
     if is_removed(view, node_id) {
         return Err(ApiError::NodeRemoved(node_id.to_owned()));
     }
-    let certificate_pem = Signer::of(cluster)?.sign(csr_der, node_id, role, now)?;
+    let certificate_pem = Signer::new(cluster)?.sign(csr_der, node_id, role, now)?;
     let root_ca_pem = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
-    Ok(Issued { role: role.into(), certificate_pem, root_ca_pem })
+    Ok(IssuedCertificate { role: role.into(), certificate_pem, root_ca_pem })
 }
 
 /// The object of a node that has just been given an identity.
@@ -202,15 +212,17 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
         status: Some(NodeStatus::default()),
         certificate: Some(certificate),
         // Never empty: that would make any later hostname count as verified.
-        joined_as: if hostname.is_empty() { node_id } else { hostname }.to_owned(),
+        join_hostname: if hostname.is_empty() { node_id } else { hostname }.to_owned(),
         ..Node::default()
     }
 }
 
-fn role_of(cluster: &Cluster, text: &str) -> Option<NodeRole> {
-    let given: JoinToken = text.parse().ok()?;
+fn token_role(cluster: &Cluster, text: &str) -> Option<NodeRole> {
+    let provided: JoinToken = text.parse().ok()?;
     let tokens = cluster.root_ca.as_ref()?.join_tokens.as_ref()?;
-    let matches = |own: &str| own.parse::<JoinToken>().is_ok_and(|own| own.matches(&given));
+    let matches = |expected: &str| {
+        expected.parse::<JoinToken>().is_ok_and(|expected| expected.matches(&provided))
+    };
     if matches(&tokens.manager) {
         return Some(NodeRole::Manager);
     }
@@ -225,7 +237,7 @@ impl node_ca_server::NodeCa for NodeCa {
     ) -> Result<Response<GetRootCaResponse>, Status> {
         let view = self.store.view();
         let root =
-            view.cluster().and_then(|c| c.root_ca.as_ref()).ok_or_else(ApiError::preparing)?;
+            view.cluster().and_then(|c| c.root_ca.as_ref()).ok_or_else(ApiError::initializing)?;
         let certificate_pem = trusted_roots(root);
         Ok(Response::new(GetRootCaResponse { certificate_pem }))
     }

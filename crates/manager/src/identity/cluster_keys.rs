@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
 /// Pause before another attempt when the keys could not be written.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A key that a store is sealed under.
 pub type DataKey = Zeroizing<[u8; DATA_KEY_BYTES]>;
@@ -34,7 +34,7 @@ pub struct ManagerKeys {
 
 impl ManagerKeys {
     /// As `view` has it; `None` before there is a cluster.
-    pub fn of(view: &View) -> Option<Self> {
+    pub fn from_view(view: &View) -> Option<Self> {
         let cluster = view.cluster()?;
         let keys = cluster.keys.as_ref();
         let autolock = cluster.spec.as_ref().is_some_and(|s| s.autolock);
@@ -56,14 +56,14 @@ impl ManagerKeys {
 pub trait KeyStore: Send + Sync + 'static {
     /// Wraps the manager's files under `keys`. They are on disk when it returns. Blocking. After an error it is called
     /// again.
-    fn keep(&self, keys: &ManagerKeys) -> Result<(), String>;
+    fn save(&self, keys: &ManagerKeys) -> Result<(), String>;
 
     /// The data key that the store has yet to be sealed under: a new one if `epoch` has grown since the last was made, or
     /// that of a rotation which was interrupted. It is on disk beside the old one when this returns. Blocking.
     fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String>;
 
     /// Deletes all data keys but the newest, which are not needed any more. Blocking.
-    fn settle_data_keys(&self) -> Result<(), String>;
+    fn prune_data_keys(&self) -> Result<(), String>;
 }
 
 /// Data that is sealed under the data key.
@@ -81,30 +81,32 @@ impl Sealed for Replica {
 }
 
 /// Writes `keys` to disk, then seals the store under new data keys as long as there are any.
-async fn follow(
+async fn sync_keys(
     key_store: &Arc<dyn KeyStore>,
     sealed: &Arc<dyn Sealed>,
     keys: &ManagerKeys,
 ) -> Result<(), String> {
-    let (here, wanted) = (Arc::clone(key_store), keys.clone());
-    aside(move || here.keep(&wanted)).await?;
+    let (storage, desired) = (Arc::clone(key_store), keys.clone());
+    run_blocking(move || storage.save(&desired)).await?;
     let epoch = keys.data_key_epoch;
     loop {
-        let here = Arc::clone(key_store);
-        let Some(key) = aside(move || here.next_data_key(epoch)).await? else { return Ok(()) };
+        let storage = Arc::clone(key_store);
+        let Some(key) = run_blocking(move || storage.next_data_key(epoch)).await? else {
+            return Ok(());
+        };
         let rotated = sealed.rotate(&key).await;
         rotated.map_err(|error| format!("sealing the store anew: {error}"))?;
-        let here = Arc::clone(key_store);
-        aside(move || here.settle_data_keys()).await?;
+        let storage = Arc::clone(key_store);
+        run_blocking(move || storage.prune_data_keys()).await?;
         tracing::info!(epoch, "the store is sealed under a new data key");
     }
 }
 
-async fn aside<R: Send + 'static>(
+async fn run_blocking<R: Send + 'static>(
     work: impl FnOnce() -> Result<R, String> + Send + 'static,
 ) -> Result<R, String> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|e| format!("keeping the keys: {e}"))?
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|e| format!("keeping the keys: {e}"))?
 }
 
 /// Follows the keys in the cluster object until cancelled.
@@ -115,36 +117,40 @@ pub async fn run(
     cancel: CancellationToken,
 ) -> Result<(), String> {
     let mut commits = store.subscribe();
-    let mut kept: Option<ManagerKeys> = None;
+    let mut applied: Option<ManagerKeys> = None;
     loop {
-        let keys = ManagerKeys::of(&store.view());
-        let news = keys.filter(|c| !kept.as_ref().is_some_and(|k| k.same_keys(c)));
-        let mut again = false;
-        if let Some(keys) = news {
-            match follow(&key_store, &sealed, &keys).await {
-                Ok(()) => kept = Some(keys),
+        let keys = ManagerKeys::from_view(&store.view());
+        let changed = keys.filter(|c| !applied.as_ref().is_some_and(|k| k.same_keys(c)));
+        let mut should_retry = false;
+        if let Some(keys) = changed {
+            match sync_keys(&key_store, &sealed, &keys).await {
+                Ok(()) => applied = Some(keys),
                 Err(reason) => {
                     tracing::error!(
                         reason,
                         "could not update the keys on this node's disk; trying again"
                     );
-                    again = true;
+                    should_retry = true;
                 }
             }
         }
         let retry = async {
-            if again { tokio::time::sleep(RETRY).await } else { std::future::pending().await }
+            if should_retry {
+                tokio::time::sleep(RETRY_DELAY).await
+            } else {
+                std::future::pending().await
+            }
         };
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
             () = retry => {}
-            () = cluster_change(&mut commits) => {}
+            () = wait_for_cluster_change(&mut commits) => {}
         }
     }
 }
 
 /// Waits for a commit that touches the cluster object.
-pub(crate) async fn cluster_change(commits: &mut swarm_raft_store::Subscription) {
+pub(crate) async fn wait_for_cluster_change(commits: &mut swarm_raft_store::Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {
             commits.resync();
@@ -166,18 +172,18 @@ mod tests {
 
     use super::*;
 
-    struct Book {
-        told: mpsc::UnboundedSender<ManagerKeys>,
-        refusals: Mutex<u32>,
+    struct FakeKeyStore {
+        sender: mpsc::UnboundedSender<ManagerKeys>,
+        failures: Mutex<u32>,
         // Epoch, and keys newest first.
         data_keys: Mutex<(u64, Vec<DataKey>)>,
     }
 
-    impl Book {
-        fn new(refusals: u32) -> (Arc<Self>, mpsc::UnboundedReceiver<ManagerKeys>) {
-            let (told, heard) = mpsc::unbounded_channel();
+    impl FakeKeyStore {
+        fn new(failures: u32) -> (Arc<Self>, mpsc::UnboundedReceiver<ManagerKeys>) {
+            let (sender, receiver) = mpsc::unbounded_channel();
             let data_keys = Mutex::new((0, vec![[0; DATA_KEY_BYTES].into()]));
-            (Arc::new(Self { told, refusals: Mutex::new(refusals), data_keys }), heard)
+            (Arc::new(Self { sender, failures: Mutex::new(failures), data_keys }), receiver)
         }
 
         fn keys(&self) -> Vec<u8> {
@@ -185,51 +191,61 @@ mod tests {
         }
     }
 
-    impl KeyStore for Book {
-        fn keep(&self, keys: &ManagerKeys) -> Result<(), String> {
-            let mut refusals = self.refusals.lock();
-            if *refusals > 0 {
-                *refusals -= 1;
+    impl KeyStore for FakeKeyStore {
+        fn save(&self, keys: &ManagerKeys) -> Result<(), String> {
+            let mut failures = self.failures.lock();
+            if *failures > 0 {
+                *failures -= 1;
                 return Err("the disk is full".into());
             }
-            self.told.send(keys.clone()).map_err(|e| e.to_string())
+            self.sender.send(keys.clone()).map_err(|e| e.to_string())
         }
 
         fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
-            let mut held = self.data_keys.lock();
-            if held.1.len() == 1 && held.0 < epoch {
+            let mut state = self.data_keys.lock();
+            if state.1.len() == 1 && state.0 < epoch {
                 let new = [u8::try_from(epoch).unwrap(); DATA_KEY_BYTES];
-                (held.0, held.1) = (epoch, vec![new.into(), held.1[0].clone()]);
+                (state.0, state.1) = (epoch, vec![new.into(), state.1[0].clone()]);
             }
-            Ok((held.1.len() > 1).then(|| held.1[0].clone()))
+            Ok((state.1.len() > 1).then(|| state.1[0].clone()))
         }
 
-        fn settle_data_keys(&self) -> Result<(), String> {
+        fn prune_data_keys(&self) -> Result<(), String> {
             self.data_keys.lock().1.truncate(1);
             Ok(())
         }
     }
 
     /// Says which keys it was given, and what the key_store had kept then.
-    struct Safe {
-        book: Arc<Book>,
-        told: mpsc::UnboundedSender<(u8, Vec<u8>)>,
+    struct FakeSealed {
+        fake_keys: Arc<FakeKeyStore>,
+        sender: mpsc::UnboundedSender<(u8, Vec<u8>)>,
         fails: Mutex<u32>,
     }
 
     #[tonic::async_trait]
-    impl Sealed for Safe {
+    impl Sealed for FakeSealed {
         async fn rotate(&self, new: &DataKey) -> Result<(), StoreError> {
-            self.told.send((new[0], self.book.keys())).unwrap();
+            self.sender.send((new[0], self.fake_keys.keys())).unwrap();
             let mut fails = self.fails.lock();
             *fails = fails.saturating_sub(1);
-            if *fails == 0 { Ok(()) } else { Err(StoreError::Refused("not now".into())) }
+            if *fails == 0 { Ok(()) } else { Err(StoreError::Rejected("not now".into())) }
         }
     }
 
-    fn safe(book: &Arc<Book>, fails: u32) -> (Arc<Safe>, mpsc::UnboundedReceiver<(u8, Vec<u8>)>) {
-        let (told, heard) = mpsc::unbounded_channel();
-        (Arc::new(Safe { book: Arc::clone(book), told, fails: Mutex::new(fails) }), heard)
+    fn fake_sealed(
+        fake_keys: &Arc<FakeKeyStore>,
+        fails: u32,
+    ) -> (Arc<FakeSealed>, mpsc::UnboundedReceiver<(u8, Vec<u8>)>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (
+            Arc::new(FakeSealed {
+                fake_keys: Arc::clone(fake_keys),
+                sender,
+                fails: Mutex::new(fails),
+            }),
+            receiver,
+        )
     }
 
     fn keys(data_key_epoch: u64) -> ManagerKeys {
@@ -237,67 +253,69 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_data_key_is_kept_before_the_store_has_it_and_the_old_one_goes_after() {
-        let (book, _heard) = Book::new(0);
-        let (safe, mut rotations) = safe(&book, 0);
-        let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) = (book.clone(), safe);
-        follow(&key_store, &sealed, &keys(0)).await.unwrap();
+    async fn saves_new_key_before_rotation_and_prunes_after() {
+        let (fake_keys, _saved) = FakeKeyStore::new(0);
+        let (encrypted, mut rotations) = fake_sealed(&fake_keys, 0);
+        let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) =
+            (fake_keys.clone(), encrypted);
+        sync_keys(&key_store, &sealed, &keys(0)).await.unwrap();
         assert!(rotations.try_recv().is_err(), "no new key was asked for");
-        follow(&key_store, &sealed, &keys(3)).await.unwrap();
+        sync_keys(&key_store, &sealed, &keys(3)).await.unwrap();
         assert_eq!(rotations.recv().await.unwrap(), (3, vec![3, 0]));
-        assert_eq!(book.keys(), [3]);
-        follow(&key_store, &sealed, &keys(3)).await.unwrap();
+        assert_eq!(fake_keys.keys(), [3]);
+        sync_keys(&key_store, &sealed, &keys(3)).await.unwrap();
         assert!(rotations.try_recv().is_err(), "it has that key already");
     }
 
     #[tokio::test]
-    async fn a_rotation_that_failed_goes_on_with_the_same_key_and_the_old_one_stays_until_then() {
-        let (book, _heard) = Book::new(0);
-        let (safe, mut rotations) = safe(&book, 2);
-        let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) = (book.clone(), safe);
-        let refused = follow(&key_store, &sealed, &keys(1)).await.unwrap_err();
-        assert!(refused.contains("not now"), "{refused}");
-        assert_eq!(book.keys(), [1, 0]);
+    async fn failed_rotation_resumes_with_same_key() {
+        let (fake_keys, _saved) = FakeKeyStore::new(0);
+        let (encrypted, mut rotations) = fake_sealed(&fake_keys, 2);
+        let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) =
+            (fake_keys.clone(), encrypted);
+        let error = sync_keys(&key_store, &sealed, &keys(1)).await.unwrap_err();
+        assert!(error.contains("not now"), "{error}");
+        assert_eq!(fake_keys.keys(), [1, 0]);
         // Meanwhile another was asked for.
-        follow(&key_store, &sealed, &keys(2)).await.unwrap();
-        let told: Vec<_> = std::iter::from_fn(|| rotations.try_recv().ok()).collect();
-        assert_eq!(told, [(1, vec![1, 0]), (1, vec![1, 0]), (2, vec![2, 1])]);
-        assert_eq!(book.keys(), [2]);
+        sync_keys(&key_store, &sealed, &keys(2)).await.unwrap();
+        let actual: Vec<_> = std::iter::from_fn(|| rotations.try_recv().ok()).collect();
+        assert_eq!(actual, [(1, vec![1, 0]), (1, vec![1, 0]), (2, vec![2, 1])]);
+        assert_eq!(fake_keys.keys(), [2]);
     }
 
     async fn write(store: &Store, autolock: bool, key: u8) {
-        let written = store.transact(0, |tx| {
+        let commit = store.transact(0, |tx| {
             let annotations = Some(Annotations { name: "default".into(), ..Default::default() });
             let spec = ClusterSpec { annotations, autolock, ..ClusterSpec::default() };
             let keys = swarm_api::ClusterKeys {
                 unlock_key: vec![key; 32],
                 ..swarm_api::ClusterKeys::default()
             };
-            let fresh = tx.view().cluster().is_none();
+            let is_new = tx.view().cluster().is_none();
             let mut cluster = tx.view().cluster().cloned().unwrap_or_default();
             cluster.id = "c1".into();
             (cluster.spec, cluster.keys) = (Some(spec), Some(keys));
-            if fresh { tx.create(cluster) } else { tx.update(cluster) }
+            if is_new { tx.create(cluster) } else { tx.update(cluster) }
         });
-        written.await.map_err(|e: StoreError| e).unwrap();
+        commit.await.map_err(|e: StoreError| e).unwrap();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_change_of_keys_is_kept_once_and_a_failure_is_tried_again() {
+    async fn saves_each_key_change_and_retries_failures() {
         let store = Store::standalone();
-        let (book, mut heard) = Book::new(2);
-        let (safe, _) = safe(&book, 0);
+        let (fake_keys, mut saved) = FakeKeyStore::new(2);
+        let (encrypted, _) = fake_sealed(&fake_keys, 0);
         let cancel = CancellationToken::new();
-        let running = tokio::spawn(run(store.clone(), book, safe, cancel.clone()));
+        let running = tokio::spawn(run(store.clone(), fake_keys, encrypted, cancel.clone()));
         write(&store, false, 1).await;
-        assert_eq!(heard.recv().await.unwrap().unlock_key, None);
+        assert_eq!(saved.recv().await.unwrap().unlock_key, None);
         write(&store, true, 1).await;
-        let key = heard.recv().await.unwrap().unlock_key.unwrap();
+        let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[1; 32]);
         // The same again is no news.
         write(&store, true, 1).await;
         write(&store, true, 2).await;
-        let key = heard.recv().await.unwrap().unlock_key.unwrap();
+        let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[2; 32]);
         cancel.cancel();
         running.await.unwrap().unwrap();

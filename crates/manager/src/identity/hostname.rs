@@ -14,77 +14,84 @@ use swarm_raft_store::{StoreError, Transaction, View};
 /// from. Returns former nodes of the same host, which are not meant any more.
 pub(crate) fn claim(
     view: &View,
-    known: &Node,
-    fresh: &mut Node,
+    stored: &Node,
+    updated: &mut Node,
     remote: Option<IpAddr>,
 ) -> Vec<Node> {
-    let hostname = fresh.hostname().to_owned();
-    let is_described = known.description.as_ref().is_some_and(|d| d.platform.is_some());
-    if is_described && known.hostname() == hostname {
+    let hostname = updated.hostname().to_owned();
+    let has_description = stored.description.as_ref().is_some_and(|d| d.platform.is_some());
+    if has_description && stored.hostname() == hostname {
         return Vec::new();
     }
-    let is_former = |other: &&Node| !other.is_ready() && remote.is_some_and(|ip| other.is_at(ip));
-    let (former, others): (Vec<&Node>, Vec<&Node>) =
-        holders(view, &fresh.id, &hostname).partition(is_former);
-    let taken = !others.is_empty()
-        || !is_given(fresh, &hostname) && was_removed(view, &hostname)
-        || reads_as_another(view, fresh);
-    fresh.status.get_or_insert_default().hostname_taken = taken;
-    if taken {
+    let is_stale =
+        |other: &&Node| !other.is_ready() && remote.is_some_and(|ip| other.has_address(ip));
+    let (stale, conflicting): (Vec<&Node>, Vec<&Node>) =
+        owners(view, &updated.id, &hostname).partition(is_stale);
+    let has_conflict = !conflicting.is_empty()
+        || !is_join_hostname(updated, &hostname) && was_removed(view, &hostname)
+        || is_confusable(view, updated);
+    updated.status.get_or_insert_default().hostname_conflict = has_conflict;
+    if has_conflict {
         return Vec::new();
     }
-    let mut former: Vec<Node> = former.into_iter().cloned().collect();
-    former.iter_mut().for_each(|node| node.status.get_or_insert_default().hostname_taken = true);
-    former
+    let mut stale: Vec<Node> = stale.into_iter().cloned().collect();
+    stale.iter_mut().for_each(|node| node.status.get_or_insert_default().hostname_conflict = true);
+    stale
 }
 
 /// Gives the hostname of `node`, which is gone or has another name now, to the node that has waited for it longest.
-pub(crate) fn pass_on(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
+pub(crate) fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
     let hostname = node.hostname();
-    if node.is_hostname_taken() || holders(tx.view(), &node.id, hostname).next().is_some() {
+    if node.has_hostname_conflict() || owners(tx.view(), &node.id, hostname).next().is_some() {
         return Ok(());
     }
-    let waits = |other: &&Node| {
-        other.id != node.id && is_same(other.hostname(), hostname) && is_given(other, hostname)
+    let is_candidate = |other: &&Node| {
+        other.id != node.id
+            && hostnames_match(other.hostname(), hostname)
+            && is_join_hostname(other, hostname)
     };
-    let created = |other: &&Node| other.meta.as_ref().map_or(0, |meta| meta.created_index);
-    let Some(mut next) = tx.view().all::<Node>().filter(waits).min_by_key(created).cloned() else {
+    let created_index = |other: &&Node| other.meta.as_ref().map_or(0, |meta| meta.created_index);
+    let Some(mut next) =
+        tx.view().all::<Node>().filter(is_candidate).min_by_key(created_index).cloned()
+    else {
         return Ok(());
     };
-    next.status.get_or_insert_default().hostname_taken = false;
+    next.status.get_or_insert_default().hostname_conflict = false;
     tx.update(next)
 }
 
 /// The other nodes that are meant by the hostname: one at most, unless they are older than this rule.
-fn holders<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<Item = &'v Node> {
+fn owners<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<Item = &'v Node> {
     view.all::<Node>().filter(move |other| {
-        other.id != node_id && !other.is_hostname_taken() && is_same(other.hostname(), hostname)
+        other.id != node_id
+            && !other.has_hostname_conflict()
+            && hostnames_match(other.hostname(), hostname)
     })
 }
 
 /// Whether a person could take the hostname for another node's: by blanks or dots at its end, invisible letters, or because
 /// it is the id of another node.
-fn reads_as_another(view: &View, node: &Node) -> bool {
+fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
-    let is_plain = name::hostname(hostname).is_ok() && !hostname.ends_with('.');
+    let is_valid = name::validate_hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
     // Users abbreviate IDs, and a hostname takes precedence over an ID prefix. A name at join may match one by chance.
-    let abbreviates = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
-    let is_id_prefix = node.is_renamed() && view.all::<Node>().any(abbreviates);
-    !hostname.is_empty() && (!is_plain || is_id || is_id_prefix)
+    let has_id_prefix = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
+    let is_id_prefix = node.is_renamed() && view.all::<Node>().any(has_id_prefix);
+    !hostname.is_empty() && (!is_valid || is_id || is_id_prefix)
 }
 
 /// Whether the node joined under this name. That is not known of nodes that joined an older release.
-fn is_given(node: &Node, hostname: &str) -> bool {
-    node.joined_as.is_empty() || is_same(&node.joined_as, hostname)
+fn is_join_hostname(node: &Node, hostname: &str) -> bool {
+    node.join_hostname.is_empty() || hostnames_match(&node.join_hostname, hostname)
 }
 
 fn was_removed(view: &View, hostname: &str) -> bool {
     let removed = view.cluster().map_or(&[][..], |cluster| &cluster.removed_nodes);
-    removed.iter().any(|node| is_same(&node.hostname, hostname))
+    removed.iter().any(|node| hostnames_match(&node.hostname, hostname))
 }
 
 /// Constraints ignore upper and lower case too.
-fn is_same(one: &str, other: &str) -> bool {
-    one.eq_ignore_ascii_case(other)
+fn hostnames_match(a: &str, b: &str) -> bool {
+    a.eq_ignore_ascii_case(b)
 }

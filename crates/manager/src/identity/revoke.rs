@@ -14,30 +14,30 @@ pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {
     let mut commits = store.subscribe();
     loop {
         match commits.next().await {
-            Ok(commit) if !commit.changes.iter().any(concerns) => continue,
+            Ok(commit) if !commit.changes.iter().any(affects_authorization) => continue,
             Ok(_) => {}
             Err(_) => drop(commits.resync()),
         }
         let view = store.view();
-        let ended = credentials.disconnect(|caller| is_refused(&view, caller));
-        if ended > 0 {
+        let closed = credentials.disconnect(|caller| is_revoked(&view, caller));
+        if closed > 0 {
             tracing::info!(
-                connections = ended,
+                connections = closed,
                 "closed connections of removed nodes and demoted managers"
             );
         }
     }
 }
 
-fn concerns(change: &Change) -> bool {
-    let demoted = |node: &Node| {
+fn affects_authorization(change: &Change) -> bool {
+    let lost_role = |node: &Node| {
         change.action == Action::Removed
             || change.old::<Node>().is_some_and(|old| old.role() != node.role())
     };
-    change.object::<Cluster>().is_some() || change.object::<Node>().is_some_and(demoted)
+    change.object::<Cluster>().is_some() || change.object::<Node>().is_some_and(lost_role)
 }
 
-fn is_refused(view: &View, caller: &Caller) -> bool {
+fn is_revoked(view: &View, caller: &Caller) -> bool {
     match caller {
         Caller::Node { node_id, role, .. } => {
             is_removed(view, node_id) || (*role == NodeRole::Manager && was_manager(view, node_id))

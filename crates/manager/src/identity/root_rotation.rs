@@ -20,15 +20,15 @@ use crate::error::ApiError;
 mod tests;
 
 /// Clients of Docker's API may know a root that was replaced so many times.
-const FORMER_MAX: usize = 8;
+const MAX_CROSS_SIGNED: usize = 8;
 
 /// Starts a rotation to `new`.
-pub fn begin(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), ApiError> {
-    let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::preparing)?;
-    let broken = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
-    let present =
-        Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(broken)?;
-    if present.has_key_of(new) {
+pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), ApiError> {
+    let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
+    let internal_error = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
+    let current =
+        Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(internal_error)?;
+    if current.has_same_key(new) {
         // Every node still trusts this root. Nodes with certificates of the other root renew them again.
         return match root_ca.rotation.take() {
             Some(_) => Ok(()),
@@ -46,7 +46,7 @@ pub fn begin(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), A
     root_ca.rotation = Some(RootRotation {
         certificate_pem: new.certificate_pem().to_owned(),
         key_pem: key_pem.to_owned(),
-        cross_signed_pem: present.cross_sign(new, now).map_err(broken)?,
+        cross_signed_pem: current.cross_sign(new, now).map_err(internal_error)?,
         digest: new.digest(),
     });
     Ok(())
@@ -55,23 +55,23 @@ pub fn begin(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), A
 /// Whether all nodes use the new root; `None` if there is no rotation.
 fn is_complete(view: &View) -> Option<bool> {
     let rotation = view.cluster()?.root_ca.as_ref()?.rotation.as_ref()?;
-    Some(view.all::<Node>().all(|node| has_taken(node, &rotation.digest)))
+    Some(view.all::<Node>().all(|node| uses_root(node, &rotation.digest)))
 }
 
 /// Whether the node has reported that it trusts this root and has a certificate of it.
-fn has_taken(node: &Node, root: &str) -> bool {
+fn uses_root(node: &Node, root: &str) -> bool {
     let tls = node.description.as_ref().and_then(|d| d.tls.as_ref());
-    let taken = |t: &NodeTlsInfo| t.issuer == root && t.trust_roots.iter().any(|r| r == root);
-    tls.is_some_and(taken)
+    let is_rotated = |t: &NodeTlsInfo| t.issuer == root && t.trust_roots.iter().any(|r| r == root);
+    tls.is_some_and(is_rotated)
 }
 
 /// Replaces the present root by the new one.
 fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
-    let Some(former) = cluster.root_ca.as_mut() else { return Ok(()) };
-    let Some(rotation) = former.rotation.take() else { return Ok(()) };
-    let mut cross_signed_pem = std::mem::take(&mut former.cross_signed_pem);
+    let Some(old_ca) = cluster.root_ca.as_mut() else { return Ok(()) };
+    let Some(rotation) = old_ca.rotation.take() else { return Ok(()) };
+    let mut cross_signed_pem = std::mem::take(&mut old_ca.cross_signed_pem);
     cross_signed_pem.insert(0, rotation.cross_signed_pem);
-    cross_signed_pem.truncate(FORMER_MAX);
+    cross_signed_pem.truncate(MAX_CROSS_SIGNED);
     let root = Root::from_pem(&rotation.certificate_pem, None)
         .map_err(|error| ApiError::Internal(error.to_string()))?;
     let token = || JoinToken::generate(&root, &mut rand::rng()).to_string();
@@ -87,12 +87,12 @@ fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
 }
 
 /// Finishes rotations, on the leader.
-pub struct Finisher {
+pub struct RotationReconciler {
     store: Store,
     clock: Clock,
 }
 
-impl Finisher {
+impl RotationReconciler {
     pub fn new(store: Store, clock: Clock) -> Self {
         Self { store, clock }
     }
@@ -101,24 +101,26 @@ impl Finisher {
     pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
         let mut commits = self.store.subscribe();
         loop {
-            match self.look().await {
+            match self.reconcile().await {
                 Ok(()) => {}
-                Err(ApiError::Store(error)) if error.ends_leadership() => return Err(error.into()),
+                Err(ApiError::Store(error)) if error.is_leadership_lost() => {
+                    return Err(error.into());
+                }
                 // The next report of a node is the next attempt.
-                Err(refusal) => tracing::warn!(%refusal, "could not finish the root rotation"),
+                Err(err) => tracing::warn!(%err, "could not finish the root rotation"),
             }
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
-                () = concerning(&mut commits) => {}
+                () = wait_for_relevant_commit(&mut commits) => {}
             }
         }
     }
 
-    async fn look(&self) -> Result<(), ApiError> {
+    async fn reconcile(&self) -> Result<(), ApiError> {
         if is_complete(&self.store.view()) != Some(true) {
             return Ok(());
         }
-        let finished = self.store.transact(self.clock.now_nanos(), |tx| {
+        let result = self.store.transact(self.clock.now_nanos(), |tx| {
             // A node may have joined meanwhile.
             if is_complete(tx.view()) != Some(true) {
                 return Ok(false);
@@ -128,7 +130,7 @@ impl Finisher {
             tx.update(cluster)?;
             Ok::<_, ApiError>(true)
         });
-        if finished.await? {
+        if result.await? {
             tracing::info!("finished the root rotation");
         }
         Ok(())
@@ -136,16 +138,16 @@ impl Finisher {
 }
 
 /// Waits for a commit that touches a node or the cluster.
-async fn concerning(commits: &mut Subscription) {
+async fn wait_for_relevant_commit(commits: &mut Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {
             commits.resync();
             return;
         };
-        let touches = |c: &swarm_raft_store::Change| {
+        let is_relevant = |c: &swarm_raft_store::Change| {
             c.object::<Node>().is_some() || c.object::<Cluster>().is_some()
         };
-        if commit.changes.iter().any(touches) {
+        if commit.changes.iter().any(is_relevant) {
             return;
         }
     }

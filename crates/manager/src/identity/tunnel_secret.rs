@@ -3,41 +3,41 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::time::{nanos_of, timestamp, to_nanos};
+use swarm_api::time::{timestamp, to_nanos, unix_nanos};
 use swarm_api::{Cluster, TunnelSecret};
 use swarm_raft_store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::error::ApiError;
-use crate::identity::cluster_keys::cluster_change;
+use crate::identity::cluster_keys::wait_for_cluster_change;
 
 /// Time after which a secret is replaced.
-const LIFE: Duration = Duration::from_secs(12 * 3600);
+const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 /// Number of secrets that are kept, for nodes that cannot reach the managers for up to a day.
-const KEPT: usize = 3;
-const BYTES: usize = 32;
+const MAX_SECRETS: usize = 3;
+const SECRET_LEN: usize = 32;
 /// Longest pause between looks at the wall clock, because somebody may set it.
-const CHECK: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Shortest pause between attempts to replace the secret.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Makes a new secret the newest.
-pub fn rotate(cluster: &mut Cluster, now: SystemTime, random: [u8; BYTES]) {
+pub fn rotate(cluster: &mut Cluster, now: SystemTime, random: [u8; SECRET_LEN]) {
     let secrets = &mut cluster.keys.get_or_insert_default().tunnel_secrets;
     let epoch = secrets.first().map_or(1, |newest| newest.epoch + 1);
-    let made_at = Some(timestamp(now));
-    secrets.insert(0, TunnelSecret { epoch, secret: random.to_vec(), made_at });
-    secrets.truncate(KEPT);
+    let created_at = Some(timestamp(now));
+    secrets.insert(0, TunnelSecret { epoch, secret: random.to_vec(), created_at });
+    secrets.truncate(MAX_SECRETS);
 }
 
 /// Time until the newest secret must be replaced.
-fn remaining(cluster: &Cluster, now: SystemTime) -> Duration {
+fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     let newest = cluster.keys.as_ref().and_then(|c| c.tunnel_secrets.first());
     let Some(newest) = newest else { return Duration::ZERO };
-    let made = newest.made_at.as_ref().map_or(0, to_nanos);
-    let age = Duration::from_nanos(u64::try_from(nanos_of(now) - made).unwrap_or(0));
-    LIFE.saturating_sub(age)
+    let created_nanos = newest.created_at.as_ref().map_or(0, to_nanos);
+    let age = Duration::from_nanos(u64::try_from(unix_nanos(now) - created_nanos).unwrap_or(0));
+    ROTATION_INTERVAL.saturating_sub(age)
 }
 
 /// Makes the first secret, and replaces it when it is due. Runs on the leader until cancelled; an error means that this
@@ -45,29 +45,31 @@ fn remaining(cluster: &Cluster, now: SystemTime) -> Duration {
 pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), ApiError> {
     let mut commits = store.subscribe();
     loop {
-        let remaining = store.view().cluster().map(|c| remaining(c, clock.now()));
+        let remaining = store.view().cluster().map(|c| time_until_rotation(c, clock.now()));
         if remaining == Some(Duration::ZERO) {
-            match replace(&store, &clock).await {
+            match rotate_if_due(&store, &clock).await {
                 Ok(()) => continue,
-                Err(ApiError::Store(error)) if error.ends_leadership() => return Err(error.into()),
-                Err(refusal) => tracing::warn!(%refusal, "could not replace the tunnel secret"),
+                Err(ApiError::Store(error)) if error.is_leadership_lost() => {
+                    return Err(error.into());
+                }
+                Err(err) => tracing::warn!(%err, "could not replace the tunnel secret"),
             }
         }
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
-            () = tokio::time::sleep(remaining.map_or(CHECK, |left| left.clamp(RETRY, CHECK))) => {}
-            () = cluster_change(&mut commits) => {}
+            () = tokio::time::sleep(remaining.map_or(CHECK_INTERVAL, |delay| delay.clamp(RETRY_DELAY, CHECK_INTERVAL))) => {}
+            () = wait_for_cluster_change(&mut commits) => {}
         }
     }
 }
 
-async fn replace(store: &Store, clock: &Clock) -> Result<(), ApiError> {
+async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
     let (now, random) = (clock.now(), rand::random());
     store
         .transact(clock.now_nanos(), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
             // A user may have replaced it meanwhile.
-            if !remaining(&cluster, now).is_zero() {
+            if !time_until_rotation(&cluster, now).is_zero() {
                 return Ok(());
             }
             rotate(&mut cluster, now, random);
@@ -83,39 +85,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_lasts_twelve_hours_and_earlier_ones_are_kept_for_a_while() {
+    fn rotates_every_twelve_hours_and_retains_recent_secrets() {
         let mut cluster = Cluster::default();
         let at = |hours: u64| UNIX_EPOCH + Duration::from_secs(1_000_000 + hours * 3600);
-        assert_eq!(remaining(&cluster, at(0)), Duration::ZERO);
-        rotate(&mut cluster, at(0), [1; BYTES]);
-        assert_eq!(remaining(&cluster, at(0)), LIFE);
-        assert_eq!(remaining(&cluster, at(11)), Duration::from_secs(3600));
-        assert_eq!(remaining(&cluster, at(13)), Duration::ZERO);
+        assert_eq!(time_until_rotation(&cluster, at(0)), Duration::ZERO);
+        rotate(&mut cluster, at(0), [1; SECRET_LEN]);
+        assert_eq!(time_until_rotation(&cluster, at(0)), ROTATION_INTERVAL);
+        assert_eq!(time_until_rotation(&cluster, at(11)), Duration::from_secs(3600));
+        assert_eq!(time_until_rotation(&cluster, at(13)), Duration::ZERO);
         for hours in 1..20 {
-            rotate(&mut cluster, at(hours), [2; BYTES]);
+            rotate(&mut cluster, at(hours), [2; SECRET_LEN]);
         }
         let secrets = &cluster.keys.as_ref().unwrap().tunnel_secrets;
         let epochs: Vec<u64> = secrets.iter().map(|s| s.epoch).collect();
         assert_eq!(epochs, [20, 19, 18]);
-        assert_eq!(remaining(&cluster, at(0)), LIFE, "a clock that was set back delays nothing");
+        assert_eq!(
+            time_until_rotation(&cluster, at(0)),
+            ROTATION_INTERVAL,
+            "a clock that was set back delays nothing"
+        );
     }
 
     #[tokio::test]
-    async fn a_cluster_without_a_secret_gets_one_and_no_more() {
+    async fn creates_exactly_one_initial_secret() {
         let store = Store::standalone();
         let cancel = CancellationToken::new();
-        let running = tokio::spawn(run(store.clone(), Clock::system(), cancel.clone()));
+        let handle = tokio::spawn(run(store.clone(), Clock::system(), cancel.clone()));
         let annotations = swarm_api::Annotations { name: "default".into(), ..Default::default() };
         let spec = swarm_api::ClusterSpec { annotations: Some(annotations), ..Default::default() };
         let cluster = Cluster { id: "c1".into(), spec: Some(spec), ..Cluster::default() };
         let mut commits = store.subscribe();
         store.transact(0, |tx| tx.create(cluster.clone())).await.unwrap();
-        cluster_change(&mut commits).await;
-        cluster_change(&mut commits).await;
+        wait_for_cluster_change(&mut commits).await;
+        wait_for_cluster_change(&mut commits).await;
         let secrets = || store.view().cluster().unwrap().keys.clone().unwrap().tunnel_secrets;
         assert_eq!(secrets().len(), 1);
-        assert_eq!(secrets()[0].secret.len(), BYTES);
+        assert_eq!(secrets()[0].secret.len(), SECRET_LEN);
         cancel.cancel();
-        running.await.unwrap().unwrap();
+        handle.await.unwrap().unwrap();
     }
 }

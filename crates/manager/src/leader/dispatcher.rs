@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 use crate::dispatch::Dispatcher;
 use crate::error::ApiError;
 use crate::leader::state::LeaderWatch;
-use dispatcher_server::Dispatcher as Calls;
+use dispatcher_server::Dispatcher as DispatcherRpc;
 
 /// The dispatcher service of a manager.
 pub struct DispatcherService {
@@ -21,7 +21,7 @@ impl DispatcherService {
         Self { leader_state }
     }
 
-    fn present(&self) -> Result<Dispatcher, Status> {
+    fn current(&self) -> Result<Dispatcher, Status> {
         let state = self.leader_state.borrow();
         let dispatcher = state.services().map(|services| services.dispatcher.clone());
         dispatcher.ok_or_else(|| ApiError::no_leader().into())
@@ -29,49 +29,49 @@ impl DispatcherService {
 }
 
 #[tonic::async_trait]
-impl Calls for DispatcherService {
-    type SessionStream = <Dispatcher as Calls>::SessionStream;
-    type AssignmentsStream = <Dispatcher as Calls>::AssignmentsStream;
+impl DispatcherRpc for DispatcherService {
+    type SessionStream = <Dispatcher as DispatcherRpc>::SessionStream;
+    type AssignmentsStream = <Dispatcher as DispatcherRpc>::AssignmentsStream;
 
     async fn session(
         &self,
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        self.present()?.session(request).await
+        self.current()?.session(request).await
     }
 
     async fn heartbeat(
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
-        self.present()?.heartbeat(request).await
+        self.current()?.heartbeat(request).await
     }
 
     async fn update_task_status(
         &self,
         request: Request<UpdateTaskStatusRequest>,
     ) -> Result<Response<UpdateTaskStatusResponse>, Status> {
-        self.present()?.update_task_status(request).await
+        self.current()?.update_task_status(request).await
     }
 
     async fn assignments(
         &self,
         request: Request<AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
-        self.present()?.assignments(request).await
+        self.current()?.assignments(request).await
     }
 
     async fn networks_applied(
         &self,
         request: Request<NetworksAppliedRequest>,
     ) -> Result<Response<NetworksAppliedResponse>, Status> {
-        self.present()?.networks_applied(request).await
+        self.current()?.networks_applied(request).await
     }
 
     async fn await_drained(
         &self,
         request: Request<AwaitDrainedRequest>,
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
-        self.present()?.await_drained(request).await
+        self.current()?.await_drained(request).await
     }
 }

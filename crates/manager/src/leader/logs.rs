@@ -14,7 +14,7 @@ use crate::leader::state::LeaderWatch;
 use crate::logs::Broker;
 use crate::raft::managers::Managers;
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn broker(leader_state: &LeaderWatch) -> Result<Broker, Status> {
     let broker = leader_state.borrow().services().map(|services| services.broker.clone());
@@ -37,7 +37,7 @@ impl LogsService {
 
 #[tonic::async_trait]
 impl logs_server::Logs for LogsService {
-    type SubscribeLogsStream = Answers<SubscribeLogsMessage>;
+    type SubscribeLogsStream = ResponseStream<SubscribeLogsMessage>;
 
     async fn subscribe_logs(
         &self,
@@ -63,7 +63,7 @@ impl LogBrokerService {
 
 #[tonic::async_trait]
 impl log_broker_server::LogBroker for LogBrokerService {
-    type ListenSubscriptionsStream = Answers<SubscriptionMessage>;
+    type ListenSubscriptionsStream = ResponseStream<SubscriptionMessage>;
 
     async fn listen_subscriptions(
         &self,

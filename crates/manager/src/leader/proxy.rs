@@ -21,20 +21,20 @@ use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 use tower::Service;
 
-use crate::audit::PassedOnBy;
+use crate::audit::ForwardedBy;
 use crate::error::ApiError;
-use crate::identity::authorize::{Audience, Authorizer};
+use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::discovery::root_cause;
 use crate::raft::not_ready::NotReadyReason;
 use crate::raft::peers::{Lane, Peers};
 use crate::raft::replica_read::{Read, ReplicaReads};
-use ended::until;
+use term_body::bind_to_term;
 
-mod ended;
+mod term_body;
 
 /// How long a request waits for a leader: an election takes one to two seconds.
-const LEADER_WAIT: Duration = Duration::from_secs(4);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Names the original caller of a request that another manager passed on.
 const CALLER_HEADER: &str = "swarm-caller";
@@ -71,7 +71,7 @@ impl<S: NamedService> NamedService for LeaderProxy<S> {
     const NAME: &'static str = S::NAME;
 }
 
-type Answer = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 impl<S> Service<Request<Body>> for LeaderProxy<S>
 where
@@ -81,15 +81,15 @@ where
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Answer {
+    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
         let proxy = self.clone();
-        Box::pin(async move { Ok(proxy.answer(request).await.unwrap_or_else(Status::into_http)) })
+        Box::pin(async move { Ok(proxy.handle(request).await.unwrap_or_else(Status::into_http)) })
     }
 }
 
@@ -97,50 +97,51 @@ impl<S> LeaderProxy<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
-    async fn answer(mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
-        let passed_on = restore_caller(&self.authorizer, &mut request)?;
+    async fn handle(mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        let is_forwarded = restore_caller(&self.authorizer, &mut request)?;
         match wait_for_leader(&mut self.leader_state, &self.not_ready).await? {
             LeaderState::Local { term, .. } => {
                 // Only the leader authorizes: another manager's copy of the nodes may be old.
-                let mut answer = self.answer_here(request, term).await?;
-                self.replica_reads.sign(&mut answer);
-                Ok(answer)
+                let mut response = self.handle_locally(request, term).await?;
+                self.replica_reads.set_version(&mut response);
+                Ok(response)
             }
             // Two managers that take each other for the leader would pass it to and fro.
-            LeaderState::Remote { .. } if passed_on => {
-                let text = "the leader changed while the request was on its way: try again";
-                Err(ErrorReason::NoLeader.status(Code::Unavailable, text, ""))
+            LeaderState::Remote { .. } if is_forwarded => {
+                let message = "the leader changed while the request was on its way: try again";
+                Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
             }
             LeaderState::Remote { leader, term } => {
-                if let Some(read) = Read::of(&request)
+                if let Some(read) = Read::from_request(&request)
                     && let Some(read) = self.replica_reads.admit(read, &leader).await
                 {
                     request.extensions_mut().insert(read);
-                    return self.answer_here(request, term).await;
+                    return self.handle_locally(request, term).await;
                 }
-                let answer =
-                    within(&term, pass_on(self.peers, &self.not_ready, &leader, request)).await??;
-                self.replica_reads.note(&answer);
-                match unknown_to(&self.authorizer, &leader.node_id, &answer) {
+                let response =
+                    run_in_term(&term, forward(self.peers, &self.not_ready, &leader, request))
+                        .await??;
+                self.replica_reads.observe_version(&response);
+                match version_skew_error(&self.authorizer, &leader.node_id, &response) {
                     Some(status) => Err(status),
-                    None => Ok(until(term, answer)),
+                    None => Ok(bind_to_term(term, response)),
                 }
             }
             LeaderState::Unknown => Err(no_leader(&self.not_ready)),
         }
     }
 
-    async fn answer_here(
+    async fn handle_locally(
         &mut self,
         mut request: Request<Body>,
         term: CancellationToken,
     ) -> Result<Response<Body>, Status> {
         let event = self.authorizer.check(&mut request)?;
-        let Ok(answer) = within(&term, self.inner.call(request)).await?;
+        let Ok(response) = run_in_term(&term, self.inner.call(request)).await?;
         if let Some(event) = event {
-            event.finish(&answer);
+            event.finish(&response);
         }
-        Ok(until(term, answer))
+        Ok(bind_to_term(term, response))
     }
 }
 
@@ -149,7 +150,7 @@ fn no_leader(not_ready: &NotReadyReason) -> Status {
 }
 
 /// Sends the request to the leader, with the name of its caller.
-async fn pass_on(
+async fn forward(
     peers: Peers,
     not_ready: &NotReadyReason,
     leader: &Member,
@@ -157,35 +158,39 @@ async fn pass_on(
 ) -> Result<Response<Body>, Status> {
     let unreachable = |error: &dyn std::error::Error| {
         let (node_id, addr) = (&leader.node_id, peers.address(leader));
-        let why = format!(
+        let message = format!(
             "manager {node_id} at {addr}, which led last, is out of reach ({}); {}",
             root_cause(error),
             not_ready.message()
         );
-        Status::from(ApiError::NoLeader(why))
+        Status::from(ApiError::NoLeader(message))
     };
     let account = swarm_budget::current();
     let caller = account.as_ref().map(swarm_budget::Account::caller);
-    let lane = Lane::of(caller, request.uri().path());
+    let lane = Lane::for_request(caller, request.uri().path());
     let mut channel = peers.lane(leader, lane).map_err(|e| unreachable(&e))?;
     request.headers_mut().remove(swarm_budget::CALLER_HEADER);
     if let Some(caller) = caller {
         caller.write_header(request.headers_mut());
     }
-    name_caller(&mut request)?;
+    set_caller_headers(&mut request)?;
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| unreachable(&e))?;
     channel.call(request).await.map_err(|error| {
         if request_id::was_never_sent(&error) {
             unreachable(&error)
         } else {
-            request_id::left_open(unreachable(&error))
+            request_id::mark_indeterminate(unreachable(&error))
         }
     })
 }
 
 /// An older leader may refuse what is not built there, or not at all know the call. Then its release is the reason.
-fn unknown_to(authorizer: &Authorizer, leader: &str, answer: &Response<Body>) -> Option<Status> {
-    let status = Status::from_header_map(answer.headers())?;
+fn version_skew_error(
+    authorizer: &Authorizer,
+    leader: &str,
+    response: &Response<Body>,
+) -> Option<Status> {
+    let status = Status::from_header_map(response.headers())?;
     let release =
         authorizer.older_release(leader).filter(|_| status.code() == Code::Unimplemented)?;
     Some(Status::unimplemented(format!(
@@ -200,7 +205,7 @@ async fn wait_for_leader(
     leader_state: &mut LeaderWatch,
     not_ready: &NotReadyReason,
 ) -> Result<LeaderState, Status> {
-    match tokio::time::timeout(LEADER_WAIT, leader_state.wait_for(LeaderState::is_known)).await {
+    match tokio::time::timeout(LEADER_TIMEOUT, leader_state.wait_for(LeaderState::is_known)).await {
         Ok(Ok(state)) => Ok(state.clone()),
         Ok(Err(_)) => Err(Status::unavailable("this manager is shutting down")),
         Err(_) => Err(no_leader(not_ready)),
@@ -208,10 +213,10 @@ async fn wait_for_leader(
 }
 
 /// The result of `work`; an error if the term ends first.
-async fn within<F: Future>(term: &CancellationToken, work: F) -> Result<F::Output, Status> {
+async fn run_in_term<F: Future>(term: &CancellationToken, future: F) -> Result<F::Output, Status> {
     tokio::select! {
-        output = work => Ok(output),
-        () = term.cancelled() => Err(ended::status()),
+        output = future => Ok(output),
+        () = term.cancelled() => Err(term_body::status()),
     }
 }
 
@@ -221,15 +226,15 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
     let Some(header) = request.headers_mut().remove(CALLER_HEADER) else {
         return Ok(false);
     };
-    let passed_on_by = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
-    let from_manager = matches!(passed_on_by, Caller::Node { role: NodeRole::Manager, .. });
+    let forwarder = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
+    let from_manager = matches!(forwarder, Caller::Node { role: NodeRole::Manager, .. });
     // A manager that was demoted or removed still has its certificate.
-    if !from_manager || authorizer.judge(passed_on_by, Audience::Admins).is_err() {
+    if !from_manager || authorizer.authorize(forwarder, RequiredRole::Admins).is_err() {
         return Err(Status::permission_denied("only a manager may pass on a request"));
     }
-    let passed_on_by = match passed_on_by {
-        Caller::Node { node_id, .. } => PassedOnBy(node_id.clone()),
-        _ => PassedOnBy(String::new()),
+    let forwarder = match forwarder {
+        Caller::Node { node_id, .. } => ForwardedBy(node_id.clone()),
+        _ => ForwardedBy(String::new()),
     };
     let caller = header.to_str().ok().and_then(decode);
     let caller =
@@ -237,12 +242,12 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
     let remote_addr = remote.and_then(|remote| remote.to_str().ok()?.parse().ok());
     // In place of the manager's own address.
     request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
-    request.extensions_mut().insert(passed_on_by);
+    request.extensions_mut().insert(forwarder);
     request.extensions_mut().insert(caller);
     Ok(true)
 }
 
-fn name_caller(request: &mut Request<Body>) -> Result<(), Status> {
+fn set_caller_headers(request: &mut Request<Body>) -> Result<(), Status> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let value = HeaderValue::try_from(encode(caller))
         .map_err(|_| Status::internal("the caller's name does not fit in a header"))?;
@@ -304,15 +309,15 @@ mod tests {
     }
 
     #[test]
-    fn every_caller_survives_the_header() {
-        let all = [
+    fn caller_header_round_trips() {
+        let callers = [
             Caller::Anonymous,
             Caller::Local,
             Caller::Client { client_id: "x1".into() },
             node(NodeRole::Worker),
             node(NodeRole::Manager),
         ];
-        for caller in all {
+        for caller in callers {
             assert_eq!(decode(&encode(&caller)), Some(caller));
         }
         for text in ["", "root", "manager/n1", "manager/n1/c1/x", "boss/n1/c1"] {
@@ -343,18 +348,18 @@ mod tests {
             ..NodeDescription::default()
         };
         let old = Node { id: "old".into(), description: Some(description), ..Node::default() };
-        let made = store.transact(0, |tx| {
+        let result = store.transact(0, |tx| {
             tx.create(old.clone())?;
             tx.create(cluster.clone())?;
             tx.create(manager.clone())?;
             tx.create(demoted.clone())
         });
-        made.await.map_err(|e: StoreError| e).unwrap();
+        result.await.map_err(|e: StoreError| e).unwrap();
         Authorizer::new(store, "c1".into())
     }
 
     #[tokio::test]
-    async fn only_a_present_manager_may_pass_on_requests() {
+    async fn only_current_managers_can_forward_requests() {
         let authorizer = authorizer().await;
         let manager = |id: &str| Caller::Node {
             node_id: id.into(),
@@ -378,37 +383,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_an_older_leader_does_not_know_is_refused_with_its_release() {
+    async fn unimplemented_error_reports_older_leader_version() {
         let authorizer = authorizer().await;
         let unknown = Status::unimplemented("there is no such call").into_http::<Body>();
-        let status = unknown_to(&authorizer, "old", &unknown).unwrap();
+        let status = version_skew_error(&authorizer, "old", &unknown).unwrap();
         assert!(status.message().contains("m2 (old) runs swarmd 0.9"), "{status}");
-        assert!(unknown_to(&authorizer, "n1", &unknown).is_none(), "it is not the release");
-        assert!(unknown_to(&authorizer, "old", &Response::new(Body::empty())).is_none());
+        assert!(version_skew_error(&authorizer, "n1", &unknown).is_none(), "it is not the release");
+        assert!(version_skew_error(&authorizer, "old", &Response::new(Body::empty())).is_none());
     }
 
     #[tokio::test]
-    async fn a_manager_passes_on_who_called_it_and_from_where() {
+    async fn forwarding_preserves_caller_and_source_address() {
         let authorizer = authorizer().await;
-        let at = |addr: &str| TcpConnectInfo { local_addr: None, remote_addr: addr.parse().ok() };
+        let connect_info =
+            |addr: &str| TcpConnectInfo { local_addr: None, remote_addr: addr.parse().ok() };
         let mut request = Request::new(Body::empty());
         request.extensions_mut().insert(node(NodeRole::Worker));
-        request.extensions_mut().insert(at("10.0.0.7:40000"));
-        name_caller(&mut request).unwrap();
+        request.extensions_mut().insert(connect_info("10.0.0.7:40000"));
+        set_caller_headers(&mut request).unwrap();
         request.extensions_mut().insert(node(NodeRole::Manager));
-        request.extensions_mut().insert(at("10.0.0.1:40000"));
+        request.extensions_mut().insert(connect_info("10.0.0.1:40000"));
         assert!(restore_caller(&authorizer, &mut request).unwrap());
         assert_eq!(request.extensions().get::<Caller>(), Some(&node(NodeRole::Worker)));
-        let from = |request: &Request<Body>| {
+        let source_addr = |request: &Request<Body>| {
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr)
         };
-        assert_eq!(from(&request), at("10.0.0.7:40000").remote_addr);
-        let claimed = HeaderValue::from_static("10.0.0.9:1");
-        request.headers_mut().insert(REMOTE_HEADER, claimed);
+        assert_eq!(source_addr(&request), connect_info("10.0.0.7:40000").remote_addr);
+        let spoofed = HeaderValue::from_static("10.0.0.9:1");
+        request.headers_mut().insert(REMOTE_HEADER, spoofed);
         assert!(!restore_caller(&authorizer, &mut request).unwrap());
         assert_eq!(
-            from(&request),
-            at("10.0.0.7:40000").remote_addr,
+            source_addr(&request),
+            connect_info("10.0.0.7:40000").remote_addr,
             "a caller's own claim does not count"
         );
     }

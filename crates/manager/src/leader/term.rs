@@ -16,13 +16,13 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::dispatch::Dispatcher;
 use crate::error::ApiError;
-use crate::identity::root_rotation::Finisher;
+use crate::identity::root_rotation::RotationReconciler;
 use crate::identity::tunnel_secret;
-use crate::leader::seed;
-use crate::leader::seed::ClusterSeed;
-use crate::leader::spare::SpareController;
+use crate::leader::bootstrap;
+use crate::leader::bootstrap::ClusterSeed;
+use crate::leader::standby::StandbyController;
 use crate::leader::state::{LeaderServices, LeaderState};
-use crate::leader::succession;
+use crate::leader::transfer;
 use crate::logs::Broker;
 use crate::raft::managers::Managers;
 use crate::raft::membership;
@@ -33,22 +33,22 @@ use crate::reconcile::rebalance::automatic;
 use crate::usage;
 
 /// How long actors may take to end when leadership does.
-const GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between an actor's death and the next try to lead: another manager has had time to take over.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// An actor may be the first to learn that leadership is lost. The replica says so within this time, also on a busy host.
-const LOSS_NOTICE: Duration = Duration::from_secs(2);
+const LOSS_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many terms in a row that failed, this manager gives up: it will not lead any better the next time.
 const MAX_FAILURES: u32 = 5;
 /// A term of at least this length was a success, even if it ended by a failure.
-const STEADY_TERM: Duration = Duration::from_secs(60);
+const MIN_STABLE_TERM: Duration = Duration::from_secs(60);
 
 /// Runs this manager's terms, one after the other.
 pub struct TermRunner {
     pub replica: Replica,
     pub store: Store,
     pub clock: Clock,
-    pub own_id: String,
+    pub local_id: String,
     /// What to make of an empty store; only for the first manager of a new cluster.
     pub seed: Option<ClusterSeed>,
     pub leader_state: watch::Sender<LeaderState>,
@@ -78,7 +78,7 @@ impl TermRunner {
                 failures = 0;
                 continue;
             };
-            failures = if start.elapsed() >= STEADY_TERM { 1 } else { failures + 1 };
+            failures = if start.elapsed() >= MIN_STABLE_TERM { 1 } else { failures + 1 };
             if failures >= MAX_FAILURES {
                 return Err(format!("this manager cannot lead: {reason}"));
             }
@@ -90,13 +90,13 @@ impl TermRunner {
 
     fn follow(&self, state: &Leadership) {
         let Some(leader) = &state.leader else { return self.publish(LeaderState::Unknown) };
-        let known = self.leader_state.borrow().clone();
-        let is_known =
-            matches!(known, LeaderState::Remote { leader: known, .. } if known == *leader);
+        let current = self.leader_state.borrow().clone();
+        let is_unchanged =
+            matches!(current, LeaderState::Remote { leader: current, .. } if current == *leader);
         // This manager was elected, but has yet to start its services.
-        if leader.node_id == self.own_id {
+        if leader.node_id == self.local_id {
             self.publish(LeaderState::Unknown);
-        } else if !is_known {
+        } else if !is_unchanged {
             let term = self.cancel.child_token();
             self.publish(LeaderState::Remote { leader: leader.clone(), term });
         }
@@ -119,49 +119,49 @@ impl TermRunner {
     ) -> Result<(), String> {
         let term = self.cancel.child_token();
         let mut actors = JoinSet::new();
-        let over = |l: &Leadership| !l.is_leader || l.term != raft_term;
+        let term_changed = |l: &Leadership| !l.is_leader || l.term != raft_term;
         let mut outcome = tokio::select! {
             biased;
             () = self.cancel.cancelled() => Ok(()),
-            lost = leadership.wait_for(over) => {
-                lost.map(|_| ()).map_err(|_| "the replica has ended".to_owned())
+            result = leadership.wait_for(term_changed) => {
+                result.map(|_| ()).map_err(|_| "the replica has ended".to_owned())
             }
             reason = self.lead(&term, &mut actors) => Err(reason),
         };
-        if outcome.is_err() && self.is_over(leadership, over).await {
+        if outcome.is_err() && self.term_was_lost(leadership, term_changed).await {
             outcome = Ok(());
         }
         self.publish(LeaderState::Unknown);
         term.cancel();
-        let ended = async { while actors.join_next().await.is_some() {} };
-        if tokio::time::timeout(GRACE, ended).await.is_err() {
+        let join_all = async { while actors.join_next().await.is_some() {} };
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, join_all).await.is_err() {
             actors.shutdown().await;
         }
         outcome
     }
 
     /// Whether an actor's end was only the first sign that this manager stops or leads no more.
-    async fn is_over(
+    async fn term_was_lost(
         &self,
         leadership: &mut watch::Receiver<Leadership>,
-        over: impl FnMut(&Leadership) -> bool,
+        term_changed: impl FnMut(&Leadership) -> bool,
     ) -> bool {
         tokio::select! {
             biased;
             () = self.cancel.cancelled() => true,
-            lost = leadership.wait_for(over) => lost.is_ok(),
-            () = tokio::time::sleep(LOSS_NOTICE) => false,
+            result = leadership.wait_for(term_changed) => result.is_ok(),
+            () = tokio::time::sleep(LOSS_DETECTION_TIMEOUT) => false,
         }
     }
 
     /// Starts everything and watches over it. Returns only with the reason why it cannot go on.
-    async fn lead(&self, term: &CancellationToken, actors: &mut JoinSet<Ended>) -> String {
+    async fn lead(&self, term: &CancellationToken, actors: &mut JoinSet<ActorExit>) -> String {
         while let Err(error) = self.take_over().await {
-            if !is_late(&error) {
+            if !is_timeout(&error) {
                 return format!("taking over failed: {error}");
             }
             tracing::info!(%error, "this manager does not lead yet: too few managers answer");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         let services = Arc::new(self.start(term, actors));
         self.publish(LeaderState::Local { services, term: term.clone() });
@@ -177,43 +177,48 @@ impl TermRunner {
     /// Reads all that is committed, and writes what must be there.
     async fn take_over(&self) -> Result<(), ApiError> {
         self.replica.read_barrier().await?;
-        seed::ensure(&self.store, &self.clock, self.seed.as_ref()).await?;
+        bootstrap::ensure(&self.store, &self.clock, self.seed.as_ref()).await?;
         let members: Vec<_> = self.replica.members().into_iter().map(|m| m.member).collect();
-        membership::note(&self.store, &self.clock, &members).await
+        membership::record_addresses(&self.store, &self.clock, &members).await
     }
 
-    fn start(&self, term: &CancellationToken, actors: &mut JoinSet<Ended>) -> LeaderServices {
+    fn start(&self, term: &CancellationToken, actors: &mut JoinSet<ActorExit>) -> LeaderServices {
         let store = &self.store;
         let managers = Managers::Replicated(self.replica.clone());
-        let passes = reconcile::run_by(store.clone(), self.clock.clone(), term.clone());
-        actors.spawn(async { ("reconciler", passes.await.map_err(|e| e.to_string())) });
-        let notes = note_moves(self.replica.clone(), store.clone(), self.clock.clone());
-        let notes = term.clone().run_until_cancelled_owned(notes);
-        actors.spawn(async { ("manager addresses", notes.await.unwrap_or(Ok(()))) });
-        let dispatcher =
-            Dispatcher::by(store.clone(), managers.clone(), self.clock.clone(), term.clone());
+        let reconciler = reconcile::run_with_clock(store.clone(), self.clock.clone(), term.clone());
+        actors.spawn(async { ("reconciler", reconciler.await.map_err(|e| e.to_string())) });
+        let address_sync =
+            sync_manager_addresses(self.replica.clone(), store.clone(), self.clock.clone());
+        let address_sync = term.clone().run_until_cancelled_owned(address_sync);
+        actors.spawn(async { ("manager addresses", address_sync.await.unwrap_or(Ok(()))) });
+        let dispatcher = Dispatcher::with_managers(
+            store.clone(),
+            managers.clone(),
+            self.clock.clone(),
+            term.clone(),
+        );
         let scaler =
             autoscale::run(store.clone(), self.clock.clone(), dispatcher.usage(), term.clone());
         actors.spawn(async { ("autoscaler", scaler.await.map_err(|e| e.to_string())) });
-        let records =
+        let usage_recorder =
             usage::run(dispatcher.usage(), store.clone(), self.clock.clone(), term.clone());
         actors.spawn(async {
-            records.await;
+            usage_recorder.await;
             ("records of usage", Ok(()))
         });
-        let spares = SpareController::new(store.clone(), managers.clone(), self.clock.clone());
-        let spares = spares.run(term.clone());
-        actors.spawn(async { ("spare managers", spares.await.map_err(|e| e.to_string())) });
+        let standby = StandbyController::new(store.clone(), managers.clone(), self.clock.clone());
+        let standby = standby.run(term.clone());
+        actors.spawn(async { ("spare managers", standby.await.map_err(|e| e.to_string())) });
         let roles =
-            RoleManager::new(store.clone(), managers, self.clock.clone(), self.own_id.clone());
+            RoleManager::new(store.clone(), managers, self.clock.clone(), self.local_id.clone());
         let roles = roles.run(term.clone());
         actors.spawn(async { ("role manager", roles.await.map_err(|e| e.to_string())) });
-        let succession = succession::run(self.replica.clone(), store.clone(), term.clone());
+        let transfer = transfer::run(self.replica.clone(), store.clone(), term.clone());
         actors.spawn(async {
-            succession.await;
+            transfer.await;
             ("succession", Ok(()))
         });
-        let rotation = Finisher::new(store.clone(), self.clock.clone()).run(term.clone());
+        let rotation = RotationReconciler::new(store.clone(), self.clock.clone()).run(term.clone());
         actors.spawn(async { ("root rotation", rotation.await.map_err(|e| e.to_string())) });
         let secrets = tunnel_secret::run(store.clone(), self.clock.clone(), term.clone());
         actors.spawn(async { ("tunnel secret", secrets.await.map_err(|e| e.to_string())) });
@@ -222,9 +227,9 @@ impl TermRunner {
         let liveness = dispatcher.clone().run();
         actors.spawn(async { ("dispatcher", liveness.await.map_err(|e| e.to_string())) });
         let broker = Broker::new(store.clone(), term.clone());
-        let readers = broker.clone().run();
+        let broker_task = broker.clone().run();
         actors.spawn(async {
-            readers.await;
+            broker_task.await;
             ("log broker", Ok(()))
         });
         LeaderServices { dispatcher, broker }
@@ -233,31 +238,35 @@ impl TermRunner {
     async fn step_down(&self, reason: &str) {
         tracing::error!(reason, "this manager gives up leadership");
         let managers = Managers::Replicated(self.replica.clone());
-        let hand_over = async {
+        let transfer = async {
             // Without another manager there is nobody to hand over to: then this one tries again.
-            if let Err(error) = managers.hand_over().await {
+            if let Err(error) = managers.transfer_leadership().await {
                 tracing::debug!(%error, "no other manager could take over leadership");
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         };
-        self.cancel.run_until_cancelled(hand_over).await;
+        self.cancel.run_until_cancelled(transfer).await;
     }
 }
 
 /// Whether managers did not answer in time. That is no reason to give leadership up: were they lost, it would end by itself, and
 /// on busy hosts the next leader would fare no better.
-fn is_late(error: &ApiError) -> bool {
+fn is_timeout(error: &ApiError) -> bool {
     matches!(error, ApiError::Store(StoreError::NoQuorum { .. } | StoreError::Timeout { .. }))
 }
 
 /// Writes down where managers are whenever the group's membership changes: a join may end between the change and its note.
-async fn note_moves(replica: Replica, store: Store, clock: Clock) -> Result<(), String> {
+async fn sync_manager_addresses(
+    replica: Replica,
+    store: Store,
+    clock: Clock,
+) -> Result<(), String> {
     let mut group = replica.group();
     loop {
         let members = group.borrow_and_update().clone();
-        if let Err(error) = membership::note(&store, &clock, &members).await {
+        if let Err(error) = membership::record_addresses(&store, &clock, &members).await {
             tracing::info!(%error, "could not write the managers' addresses to the store yet");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
         if group.changed().await.is_err() {
@@ -267,4 +276,4 @@ async fn note_moves(replica: Replica, store: Store, clock: Clock) -> Result<(), 
 }
 
 /// Which actor ended, and how.
-type Ended = (&'static str, Result<(), String>);
+type ActorExit = (&'static str, Result<(), String>);

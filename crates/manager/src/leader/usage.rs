@@ -21,6 +21,6 @@ impl usage_server::Usage for UsageService {
     ) -> Result<Response<GetUsageResponse>, Status> {
         let records = self.leader_state.borrow().services().map(|s| s.dispatcher.usage());
         let records = records.ok_or_else(|| Status::from(ApiError::no_leader()))?;
-        Ok(Response::new(records.answer(request.get_ref(), self.clock.now_nanos())))
+        Ok(Response::new(records.query(request.get_ref(), self.clock.now_nanos())))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use swarm_api::{
     LogSelector, Node, PublishLogsMessage, Service, SubscribeLogsMessage, SubscribeLogsRequest,
-    SubscriptionMessage, Task, id, text,
+    SubscriptionMessage, Task, id, sanitize,
 };
 use swarm_raft_store::{ResolveError, Store, View};
 use tokio::sync::{Notify, mpsc};
@@ -21,12 +21,12 @@ use super::subscription::Subscription;
 use crate::error::ApiError;
 
 /// Batches queued between a node and its reader. Each has up to 1 MiB and stays in memory while the reader stalls.
-const BATCHES: usize = 4;
+const BUFFERED_BATCHES: usize = 4;
 /// Gaps that a node tells at once, and bytes of each: they are warnings on the reader's terminal.
-const GAPS_MAX: usize = 16;
-const GAP_BYTES: usize = 300;
+const MAX_READ_ERRORS: usize = 16;
+const MAX_READ_ERROR_LEN: usize = 300;
 /// How often deadlines are looked at while somebody is waited for.
-const TICK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The leader's log broker. Clones share it.
 #[derive(Clone)]
@@ -44,10 +44,10 @@ struct Shared {
 #[derive(Default)]
 struct State {
     listeners: Listeners,
-    readers: HashMap<String, Reader>,
+    subscribers: HashMap<String, Subscriber>,
 }
 
-struct Reader {
+struct Subscriber {
     subscription: Subscription,
     /// Wakes the reader's task: a node has answered or listens anew.
     wake: Arc<Notify>,
@@ -74,17 +74,17 @@ impl Broker {
         let options = request.options.unwrap_or_default();
         let follow = options.follow;
         let commits = self.shared.store.subscribe();
-        let selector = resolved(commits.view(), &request.selector.unwrap_or_default())?;
-        let (sink, messages) = mpsc::channel(BATCHES);
+        let selector = resolve_selector(commits.view(), &request.selector.unwrap_or_default())?;
+        let (sink, messages) = mpsc::channel(BUFFERED_BATCHES);
         let (id, wake) = (id::random_id(), Arc::new(Notify::new()));
         let subscription = Subscription::new(id.clone(), selector, options, sink.clone());
-        let reader = Reader { subscription, wake: Arc::clone(&wake) };
-        self.shared.state().readers.insert(id.clone(), reader);
+        let subscriber = Subscriber { subscription, wake: Arc::clone(&wake) };
+        self.shared.state().subscribers.insert(id.clone(), subscriber);
         let driver = Driver { shared: Arc::clone(&self.shared), id, sink, wake, commits, follow };
         let cancel = self.cancel.clone();
         // The work after each commit is charged to the reader. The end of the term does not wait for a throttled one.
-        let driving = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
-        self.tasks.spawn(cancel.run_until_cancelled_owned(driving));
+        let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
+        self.tasks.spawn(cancel.run_until_cancelled_owned(task));
         Ok(messages)
     }
 
@@ -93,9 +93,9 @@ impl Broker {
         let mut state = self.shared.state();
         let requests = state.listeners.open(node_id);
         let now = Instant::now();
-        for reader in state.readers.values_mut() {
-            reader.subscription.listener_opened(node_id, now);
-            reader.wake.notify_one();
+        for subscriber in state.subscribers.values_mut() {
+            subscriber.subscription.listener_opened(node_id, now);
+            subscriber.wake.notify_one();
         }
         requests
     }
@@ -104,26 +104,29 @@ impl Broker {
     pub async fn publish(&self, node_id: &str, message: PublishLogsMessage) -> bool {
         let accepted = {
             let mut state = self.shared.state();
-            let Some(reader) = state.readers.get_mut(&message.subscription_id) else {
+            let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
                 return false;
             };
-            let subscription = &mut reader.subscription;
+            let subscription = &mut subscriber.subscription;
             let lines = subscription.accept(node_id, message.messages, Instant::now());
             lines.map(|lines| (lines, subscription.sink()))
         };
         let Some((messages, sink)) = accepted else { return false };
-        let gaps = sound_gaps(&self.shared.store.view(), node_id, message.gaps);
-        let batch = SubscribeLogsMessage { messages, gaps };
-        let empty = batch.messages.is_empty() && batch.gaps.is_empty();
+        let read_errors =
+            sanitize_read_errors(&self.shared.store.view(), node_id, message.read_errors);
+        let batch = SubscribeLogsMessage { messages, read_errors };
+        let empty = batch.messages.is_empty() && batch.read_errors.is_empty();
         // A slow reader slows its nodes down, and nobody else.
         if !empty && sink.send(batch).await.is_err() {
             return false;
         }
         let mut state = self.shared.state();
-        let Some(reader) = state.readers.get_mut(&message.subscription_id) else { return false };
+        let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
+            return false;
+        };
         if message.done {
-            reader.subscription.finish(node_id);
-            reader.wake.notify_one();
+            subscriber.subscription.finish(node_id);
+            subscriber.wake.notify_one();
         }
         true
     }
@@ -137,19 +140,19 @@ impl Broker {
 }
 
 /// Limits a node's warnings and attributes each to the node, so that it cannot pass for a manager's or another node's.
-fn sound_gaps(view: &View, node_id: &str, mut gaps: Vec<String>) -> Vec<String> {
+fn sanitize_read_errors(view: &View, node_id: &str, mut read_errors: Vec<String>) -> Vec<String> {
     let node = view.get::<Node>(node_id).map_or(node_id, Node::trusted_name);
-    gaps.truncate(GAPS_MAX);
-    for gap in &mut gaps {
-        text::shorten(gap, GAP_BYTES);
-        *gap = format!("node {node} reports: {}", text::on_one_line(gap));
+    read_errors.truncate(MAX_READ_ERRORS);
+    for read_error in &mut read_errors {
+        sanitize::truncate_middle(read_error, MAX_READ_ERROR_LEN);
+        *read_error = format!("node {node} reports: {}", sanitize::escape_single_line(read_error));
     }
-    gaps
+    read_errors
 }
 
 /// Ids for what the reader named.
-fn resolved(view: &View, selector: &LogSelector) -> Result<LogSelector, ApiError> {
-    let missing = |error: ResolveError, reference: &str| match error {
+fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, ApiError> {
+    let not_found = |error: ResolveError, reference: &str| match error {
         ResolveError::NotFound { .. } => {
             ApiError::NotFound(format!("no such task or service: {reference}"))
         }
@@ -157,11 +160,11 @@ fn resolved(view: &View, selector: &LogSelector) -> Result<LogSelector, ApiError
     };
     let mut ids = LogSelector::default();
     for reference in &selector.service_ids {
-        let service = view.resolve::<Service>(reference).map_err(|e| missing(e, reference))?;
+        let service = view.resolve::<Service>(reference).map_err(|e| not_found(e, reference))?;
         ids.service_ids.push(service.id.clone());
     }
     for reference in &selector.task_ids {
-        let task = view.resolve::<Task>(reference).map_err(|e| missing(e, reference))?;
+        let task = view.resolve::<Task>(reference).map_err(|e| not_found(e, reference))?;
         ids.task_ids.push(task.id.clone());
     }
     // The subscription scans the tasks of each entry after every commit.
@@ -192,9 +195,10 @@ impl Driver {
         let mut view = self.commits.view().clone();
         let mut discover = true;
         loop {
-            let (gaps, finished) = self.step(&view, discover);
-            if !gaps.is_empty() {
-                let message = SubscribeLogsMessage { gaps, ..SubscribeLogsMessage::default() };
+            let (read_errors, finished) = self.step(&view, discover);
+            if !read_errors.is_empty() {
+                let message =
+                    SubscribeLogsMessage { read_errors, ..SubscribeLogsMessage::default() };
                 if self.sink.send(message).await.is_err() {
                     return;
                 }
@@ -205,7 +209,7 @@ impl Driver {
             discover = tokio::select! {
                 () = self.sink.closed() => return,
                 () = self.wake.notified() => false,
-                () = tokio::time::sleep(TICK) => false,
+                () = tokio::time::sleep(POLL_INTERVAL) => false,
                 // New tasks matter to who follows; a node that goes down matters to everyone.
                 commit = self.commits.next() => {
                     if commit.is_err() {
@@ -222,13 +226,13 @@ impl Driver {
     fn step(&self, view: &View, discover: bool) -> (Vec<String>, bool) {
         let now = Instant::now();
         let mut guard = self.shared.state();
-        let State { listeners, readers } = &mut *guard;
-        let Some(Reader { subscription, .. }) = readers.get_mut(&self.id) else {
+        let State { listeners, subscribers } = &mut *guard;
+        let Some(Subscriber { subscription, .. }) = subscribers.get_mut(&self.id) else {
             return (Vec::new(), true);
         };
-        let mut gaps = if discover { subscription.discover(view, now) } else { Vec::new() };
-        gaps.extend(subscription.advance(listeners, view, now));
-        (gaps, subscription.is_finished())
+        let mut read_errors = if discover { subscription.discover(view, now) } else { Vec::new() };
+        read_errors.extend(subscription.advance(listeners, view, now));
+        (read_errors, subscription.is_finished())
     }
 }
 
@@ -236,9 +240,9 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         let mut guard = self.shared.state();
-        let State { listeners, readers } = &mut *guard;
-        if let Some(reader) = readers.remove(&self.id) {
-            reader.subscription.close(listeners);
+        let State { listeners, subscribers } = &mut *guard;
+        if let Some(subscriber) = subscribers.remove(&self.id) {
+            subscriber.subscription.close(listeners);
         }
     }
 }

@@ -16,21 +16,21 @@ use tokio::time::Instant;
 use super::listener::Listeners;
 
 /// How long a node may take to (re)open its listening stream.
-pub const LISTENER_WAIT: Duration = Duration::from_secs(2);
+pub const LISTENER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node that was asked may be silent.
-pub const SILENCE: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tasks of one node, and how far their logs have been read.
-struct Part {
+struct NodeProgress {
     // Service by task.
     tasks: BTreeMap<String, String>,
-    unasked: BTreeSet<String>,
+    pending: BTreeSet<String>,
     // It was asked before: what it had has been read, only what is new is wanted.
     resumed: bool,
-    asked: bool,
+    requested: bool,
     done: bool,
-    missed: bool,
-    since: Instant,
+    reported_unavailable: bool,
+    last_activity: Instant,
 }
 
 /// A reader's subscription.
@@ -39,7 +39,7 @@ pub struct Subscription {
     selector: LogSelector,
     options: LogOptions,
     sink: mpsc::Sender<SubscribeLogsMessage>,
-    parts: BTreeMap<String, Part>,
+    nodes: BTreeMap<String, NodeProgress>,
     unscheduled: BTreeSet<String>,
 }
 
@@ -50,8 +50,8 @@ impl Subscription {
         options: LogOptions,
         sink: mpsc::Sender<SubscribeLogsMessage>,
     ) -> Self {
-        let (parts, unscheduled) = (BTreeMap::new(), BTreeSet::new());
-        Self { id, selector, options, sink, parts, unscheduled }
+        let (nodes, unscheduled) = (BTreeMap::new(), BTreeSet::new());
+        Self { id, selector, options, sink, nodes, unscheduled }
     }
 
     /// Where its messages go.
@@ -61,24 +61,25 @@ impl Subscription {
 
     /// Takes in tasks of `view` that it does not know yet. Returns gaps.
     pub fn discover(&mut self, view: &View, now: Instant) -> Vec<String> {
-        let mut gaps = Vec::new();
-        for task in selected(view, &self.selector, self.options.replaced) {
+        let mut read_errors = Vec::new();
+        for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
             if task.node_id.is_empty() {
                 if !self.options.follow && self.unscheduled.insert(task.id.clone()) {
-                    gaps.push(format!("task {} has not been scheduled", task.full_name()));
+                    read_errors.push(format!("task {} has not been scheduled", task.full_name()));
                 }
                 continue;
             }
             if !self.is_readable(task) {
                 continue;
             }
-            let part = self.parts.entry(task.node_id.clone()).or_insert_with(|| Part::new(now));
-            if part.tasks.insert(task.id.clone(), task.service_id.clone()).is_none() {
-                part.unasked.insert(task.id.clone());
-                part.since = now;
+            let progress =
+                self.nodes.entry(task.node_id.clone()).or_insert_with(|| NodeProgress::new(now));
+            if progress.tasks.insert(task.id.clone(), task.service_id.clone()).is_none() {
+                progress.pending.insert(task.id.clone());
+                progress.last_activity = now;
             }
         }
-        gaps
+        read_errors
     }
 
     /// A task that never ran has no log; one that is about to run will have one.
@@ -88,52 +89,52 @@ impl Subscription {
 
     /// Asks nodes that were not asked yet, gives up on those that do not answer. Returns gaps.
     pub fn advance(&mut self, listeners: &mut Listeners, view: &View, now: Instant) -> Vec<String> {
-        let mut gaps = Vec::new();
+        let mut read_errors = Vec::new();
         let follow = self.options.follow;
         // While the reader does not read, nobody else can be blamed for silence.
         let stalled = self.sink.capacity() == 0;
-        for (node_id, part) in &mut self.parts {
-            if !part.unasked.is_empty() {
-                let message = part.question(&self.id, &self.options);
-                if listeners.tell(node_id, message) {
-                    part.asked_at(now);
-                } else if !part.missed
-                    && (is_down(view, node_id) || part.waited(now, LISTENER_WAIT))
+        for (node_id, progress) in &mut self.nodes {
+            if !progress.pending.is_empty() {
+                let message = progress.request(&self.id, &self.options);
+                if listeners.send(node_id, message) {
+                    progress.mark_requested(now);
+                } else if !progress.reported_unavailable
+                    && (is_down(view, node_id) || progress.is_idle_for(now, LISTENER_TIMEOUT))
                 {
-                    gaps.push(format!("node {} is not available", hostname(view, node_id)));
-                    part.missed = true;
-                    part.done = !follow;
+                    read_errors.push(format!("node {} is not available", hostname(view, node_id)));
+                    progress.reported_unavailable = true;
+                    progress.done = !follow;
                 }
             } else if stalled {
-                part.since = now;
-            } else if !follow && !part.done && !listeners.has(node_id) {
-                gaps.push(format!("node {} went away", hostname(view, node_id)));
-                part.done = true;
-            } else if !follow && !part.done && part.waited(now, SILENCE) {
-                let waited = SILENCE.as_secs();
+                progress.last_activity = now;
+            } else if !follow && !progress.done && !listeners.is_connected(node_id) {
+                read_errors.push(format!("node {} went away", hostname(view, node_id)));
+                progress.done = true;
+            } else if !follow && !progress.done && progress.is_idle_for(now, RESPONSE_TIMEOUT) {
+                let secs = RESPONSE_TIMEOUT.as_secs();
                 let node = hostname(view, node_id);
-                gaps.push(format!("node {node} did not answer within {waited} s"));
-                part.done = true;
+                read_errors.push(format!("node {node} did not answer within {secs} s"));
+                progress.done = true;
             }
         }
-        gaps
+        read_errors
     }
 
     /// Whether every node has said everything; never while it follows.
     pub fn is_finished(&self) -> bool {
-        !self.options.follow && self.parts.values().all(|part| part.done)
+        !self.options.follow && self.nodes.values().all(|progress| progress.done)
     }
 
     /// A node listens anew: what it was asked before is forgotten there.
     pub fn listener_opened(&mut self, node_id: &str, now: Instant) {
         let follow = self.options.follow;
-        let Some(part) = self.parts.get_mut(node_id) else { return };
-        if follow && part.asked {
-            part.unasked = part.tasks.keys().cloned().collect();
-            part.resumed = true;
+        let Some(progress) = self.nodes.get_mut(node_id) else { return };
+        if follow && progress.requested {
+            progress.pending = progress.tasks.keys().cloned().collect();
+            progress.resumed = true;
         }
-        part.missed = false;
-        part.since = now;
+        progress.reported_unavailable = false;
+        progress.last_activity = now;
     }
 
     /// What `node_id` may publish of `messages`: lines of tasks that it was asked for, named by what is known here.
@@ -143,16 +144,16 @@ impl Subscription {
         mut messages: Vec<LogMessage>,
         now: Instant,
     ) -> Option<Vec<LogMessage>> {
-        let part = self.parts.get_mut(node_id)?;
-        part.since = now;
+        let progress = self.nodes.get_mut(node_id)?;
+        progress.last_activity = now;
         messages.retain_mut(|message| {
             let Some(context) = &mut message.context else { return false };
-            let Some(service_id) = part.tasks.get(&context.task_id) else { return false };
+            let Some(service_id) = progress.tasks.get(&context.task_id) else { return false };
             node_id.clone_into(&mut context.node_id);
             service_id.clone_into(&mut context.service_id);
             // A line's end within it would begin one that reads as another task's.
-            let ends = message.data.iter_mut().filter(|byte| **byte == b'\n');
-            ends.for_each(|byte| *byte = b' ');
+            let newlines = message.data.iter_mut().filter(|byte| **byte == b'\n');
+            newlines.for_each(|byte| *byte = b' ');
             true
         });
         Some(messages)
@@ -160,41 +161,41 @@ impl Subscription {
 
     /// The node has sent everything it has.
     pub fn finish(&mut self, node_id: &str) {
-        if let Some(part) = self.parts.get_mut(node_id) {
-            part.done = true;
+        if let Some(progress) = self.nodes.get_mut(node_id) {
+            progress.done = true;
         }
     }
 
     /// Tells the nodes that still read for it to stop.
     pub fn close(&self, listeners: &mut Listeners) {
-        for (node_id, part) in &self.parts {
-            if part.asked && !part.done {
+        for (node_id, progress) in &self.nodes {
+            if progress.requested && !progress.done {
                 let id = self.id.clone();
                 let close = SubscriptionMessage { id, close: true, ..Default::default() };
-                listeners.tell(node_id, close);
+                listeners.send(node_id, close);
             }
         }
     }
 }
 
-impl Part {
+impl NodeProgress {
     fn new(now: Instant) -> Self {
         Self {
             tasks: BTreeMap::new(),
-            unasked: BTreeSet::new(),
+            pending: BTreeSet::new(),
             resumed: false,
-            asked: false,
+            requested: false,
             done: false,
-            missed: false,
-            since: now,
+            reported_unavailable: false,
+            last_activity: now,
         }
     }
 
-    fn waited(&self, now: Instant, limit: Duration) -> bool {
-        now.duration_since(self.since) >= limit
+    fn is_idle_for(&self, now: Instant, limit: Duration) -> bool {
+        now.duration_since(self.last_activity) >= limit
     }
 
-    fn question(&self, id: &str, options: &LogOptions) -> SubscriptionMessage {
+    fn request(&self, id: &str, options: &LogOptions) -> SubscriptionMessage {
         let mut options = options.clone();
         if self.resumed {
             options.tail = 0;
@@ -202,31 +203,31 @@ impl Part {
         SubscriptionMessage {
             id: id.to_owned(),
             options: Some(options),
-            task_ids: self.unasked.iter().cloned().collect(),
+            task_ids: self.pending.iter().cloned().collect(),
             close: false,
         }
     }
 
-    fn asked_at(&mut self, now: Instant) {
-        self.unasked.clear();
-        self.asked = true;
+    fn mark_requested(&mut self, now: Instant) {
+        self.pending.clear();
+        self.requested = true;
         self.resumed = false;
         self.done = false;
-        self.since = now;
+        self.last_activity = now;
     }
 }
 
-fn selected<'a>(
+fn selected_tasks<'a>(
     view: &'a View,
     selector: &'a LogSelector,
-    replaced: bool,
+    include_replaced: bool,
 ) -> impl Iterator<Item = &'a Task> {
-    let of_services = selector.service_ids.iter().flat_map(move |id| {
+    let service_tasks = selector.service_ids.iter().flat_map(move |id| {
         let tasks = view.tasks_of_service(id);
-        if replaced { tasks.collect() } else { newest(tasks) }
+        if include_replaced { tasks.collect() } else { current_tasks(tasks) }
     });
-    let named = selector.task_ids.iter().filter_map(|id| view.get::<Task>(id));
-    of_services.chain(named)
+    let named_tasks = selector.task_ids.iter().filter_map(|id| view.get::<Task>(id));
+    service_tasks.chain(named_tasks)
 }
 
 fn has_started(task: &Task) -> bool {
@@ -235,22 +236,25 @@ fn has_started(task: &Task) -> bool {
 
 /// In each place the tasks that run or are to, and where none does yet the one that did last: why it ended is what people
 /// look for.
-fn newest<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
-    let mut places: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
+fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
+    let mut slots: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
         let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
-        places.entry((task.slot, node)).or_default().push(task);
+        slots.entry((task.slot, node)).or_default().push(task);
     }
-    let shown = places.into_values().flat_map(|tasks| {
-        let (ended, mut shown): (Vec<&Task>, Vec<&Task>) =
+    let selected = slots.into_values().flat_map(|tasks| {
+        let (terminated, mut selected): (Vec<&Task>, Vec<&Task>) =
             tasks.into_iter().partition(|task| task.is_terminal());
-        if !shown.iter().any(|task| has_started(task)) {
-            let began = |task: &&&Task| task.meta.as_ref().map_or(0, |meta| meta.created_index);
-            shown.extend(ended.iter().filter(|task| has_started(task)).max_by_key(began));
+        if !selected.iter().any(|task| has_started(task)) {
+            let created_index =
+                |task: &&&Task| task.meta.as_ref().map_or(0, |meta| meta.created_index);
+            selected.extend(
+                terminated.iter().filter(|task| has_started(task)).max_by_key(created_index),
+            );
         }
-        shown
+        selected
     });
-    shown.collect()
+    selected.collect()
 }
 
 fn is_down(view: &View, node_id: &str) -> bool {

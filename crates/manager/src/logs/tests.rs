@@ -23,7 +23,7 @@ async fn add(store: &Store, task: Task) {
 }
 
 /// A swarm with service `web`, nodes n1 and n2, and a broker.
-async fn swarm() -> (Store, Broker) {
+async fn setup() -> (Store, Broker) {
     let store = Store::standalone();
     let annotations = Some(Annotations { name: "web".into(), ..Annotations::default() });
     let spec = Some(ServiceSpec { annotations, ..ServiceSpec::default() });
@@ -42,7 +42,7 @@ async fn swarm() -> (Store, Broker) {
     (store, broker)
 }
 
-fn read(broker: &Broker, follow: bool) -> mpsc::Receiver<SubscribeLogsMessage> {
+fn subscribe(broker: &Broker, follow: bool) -> mpsc::Receiver<SubscribeLogsMessage> {
     let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
     let options = LogOptions { follow, tail: -1, ..LogOptions::default() };
     let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
@@ -56,63 +56,63 @@ fn line(subscription: &str, task: &str, text: &str, done: bool) -> PublishLogsMe
         subscription_id: subscription.into(),
         messages: vec![message],
         done,
-        gaps: Vec::new(),
+        read_errors: Vec::new(),
     }
 }
 
 /// Everything until the stream ends: lines and gaps.
 async fn drain(mut messages: mpsc::Receiver<SubscribeLogsMessage>) -> (Vec<String>, Vec<String>) {
-    let (mut lines, mut gaps) = (Vec::new(), Vec::new());
+    let (mut lines, mut read_errors) = (Vec::new(), Vec::new());
     while let Some(batch) = messages.recv().await {
-        gaps.extend(batch.gaps);
+        read_errors.extend(batch.read_errors);
         lines.extend(batch.messages.iter().map(|m| String::from_utf8_lossy(&m.data).into_owned()));
     }
-    (lines, gaps)
+    (lines, read_errors)
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_all_nodes_have_is_read_and_then_the_stream_ends() {
-    let (store, broker) = swarm().await;
+async fn reads_all_nodes_then_closes_stream() {
+    let (store, broker) = setup().await;
     add(&store, task("t1", "n1")).await;
     add(&store, task("t2", "n2")).await;
     let (mut first, mut second) = (broker.listen("n1"), broker.listen("n2"));
-    let messages = read(&broker, false);
+    let messages = subscribe(&broker, false);
     for (node, task, requests) in [("n1", "t1", &mut first), ("n2", "t2", &mut second)] {
         let request = requests.recv().await.unwrap();
         assert_eq!(request.task_ids, [task]);
         assert!(broker.publish(node, line(&request.id, task, node, true)).await);
     }
-    let (mut lines, gaps) = drain(messages).await;
+    let (mut lines, read_errors) = drain(messages).await;
     lines.sort();
-    assert_eq!((lines, gaps), (vec!["n1".to_owned(), "n2".to_owned()], Vec::new()));
+    assert_eq!((lines, read_errors), (vec!["n1".to_owned(), "n2".to_owned()], Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_listen_and_a_task_without_node_become_gaps() {
-    let (store, broker) = swarm().await;
+async fn reports_unavailable_node_and_unscheduled_task() {
+    let (store, broker) = setup().await;
     add(&store, task("t1", "n1")).await;
     add(&store, task("t2", "")).await;
-    let (lines, mut gaps) = drain(read(&broker, false)).await;
-    gaps.sort();
+    let (lines, mut read_errors) = drain(subscribe(&broker, false)).await;
+    read_errors.sort();
     assert!(lines.is_empty());
-    assert_eq!(gaps, ["node n1 is not available", "task web.1.t2 has not been scheduled"]);
+    assert_eq!(read_errors, ["node n1 is not available", "task web.1.t2 has not been scheduled"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_silent_becomes_a_gap() {
-    let (store, broker) = swarm().await;
+async fn reports_unresponsive_node() {
+    let (store, broker) = setup().await;
     add(&store, task("t1", "n1")).await;
     let _requests = broker.listen("n1");
-    let (_, gaps) = drain(read(&broker, false)).await;
-    assert_eq!(gaps, ["node n1 did not answer within 10 s"]);
+    let (_, read_errors) = drain(subscribe(&broker, false)).await;
+    assert_eq!(read_errors, ["node n1 did not answer within 10 s"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn following_adds_tasks_as_they_appear_and_ends_with_the_reader() {
-    let (store, broker) = swarm().await;
+async fn follow_adds_new_tasks_until_subscriber_disconnects() {
+    let (store, broker) = setup().await;
     add(&store, task("t1", "n1")).await;
     let (mut first, mut second) = (broker.listen("n1"), broker.listen("n2"));
-    let mut messages = read(&broker, true);
+    let mut messages = subscribe(&broker, true);
     let request = first.recv().await.unwrap();
     add(&store, task("t2", "n2")).await;
     assert_eq!(second.recv().await.unwrap().task_ids, ["t2"]);
@@ -127,11 +127,11 @@ async fn following_adds_tasks_as_they_appear_and_ends_with_the_reader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_cannot_speak_for_tasks_of_another() {
-    let (store, broker) = swarm().await;
+async fn node_cannot_publish_for_foreign_tasks() {
+    let (store, broker) = setup().await;
     add(&store, task("t1", "n1")).await;
     let mut requests = broker.listen("n1");
-    let messages = read(&broker, false);
+    let messages = subscribe(&broker, false);
     let id = requests.recv().await.unwrap().id;
     assert!(!broker.publish("n2", line(&id, "t1", "forged", true)).await);
     assert!(broker.publish("n1", line(&id, "t9", "forged", false)).await);
@@ -140,38 +140,44 @@ async fn a_node_cannot_speak_for_tasks_of_another() {
 }
 
 #[tokio::test]
-async fn what_a_node_says_begins_no_line_of_its_own_and_floods_nobody() {
-    let (store, broker) = swarm().await;
+async fn sanitizes_lines_and_read_errors_from_nodes() {
+    let (store, broker) = setup().await;
     add(&store, task("t1", "n1")).await;
     let mut requests = broker.listen("n1");
-    let messages = read(&broker, false);
+    let messages = subscribe(&broker, false);
     let id = requests.recv().await.unwrap().id;
-    let gaps = vec!["gap\nw1: forged ".repeat(1_000); 100];
-    let said = line(&id, "t1", "true\ndb.1.t9@n2 | forged", true);
-    assert!(broker.publish("n1", PublishLogsMessage { gaps, ..said }).await);
-    let (lines, gaps) = drain(messages).await;
+    let read_errors = vec!["gap\nw1: forged ".repeat(1_000); 100];
+    let message = line(&id, "t1", "true\ndb.1.t9@n2 | forged", true);
+    assert!(broker.publish("n1", PublishLogsMessage { read_errors, ..message }).await);
+    let (lines, read_errors) = drain(messages).await;
     assert_eq!(lines, ["true db.1.t9@n2 | forged"]);
-    assert_eq!(gaps.len(), 16);
-    assert!(gaps.iter().all(|gap| gap.starts_with("node n1 reports: ")), "{gaps:?}");
-    assert!(gaps.iter().all(|gap| gap.len() < 400 && !gap.contains('\n')), "{gaps:?}");
+    assert_eq!(read_errors.len(), 16);
+    assert!(
+        read_errors.iter().all(|read_error| read_error.starts_with("node n1 reports: ")),
+        "{read_errors:?}"
+    );
+    assert!(
+        read_errors.iter().all(|read_error| read_error.len() < 400 && !read_error.contains('\n')),
+        "{read_errors:?}"
+    );
 }
 
 #[tokio::test]
-async fn only_tasks_that_run_are_read_unless_all_are_asked_for() {
-    let (store, broker) = swarm().await;
-    let ended = |id: &str, slot| {
+async fn skips_replaced_tasks_unless_requested() {
+    let (store, broker) = setup().await;
+    let failed = |id: &str, slot| {
         let status = Some(TaskStatus { state: TaskState::Failed.into(), ..TaskStatus::default() });
         Task { slot, status, ..task(id, "n1") }
     };
-    for task in [ended("old", 1), task("new", "n1"), ended("first", 2), ended("last", 2)] {
+    for task in [failed("old", 1), task("new", "n1"), failed("first", 2), failed("last", 2)] {
         add(&store, task).await;
     }
-    let waits = TaskStatus { state: TaskState::Preparing.into(), ..TaskStatus::default() };
-    add(&store, Task { slot: 2, status: Some(waits), ..task("next", "n1") }).await;
+    let preparing = TaskStatus { state: TaskState::Preparing.into(), ..TaskStatus::default() };
+    add(&store, Task { slot: 2, status: Some(preparing), ..task("next", "n1") }).await;
     let mut requests = broker.listen("n1");
-    let mut asked = async |replaced| {
+    let mut requested_tasks = async |include_replaced| {
         let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
-        let options = LogOptions { tail: 1, replaced, ..LogOptions::default() };
+        let options = LogOptions { tail: 1, include_replaced, ..LogOptions::default() };
         let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
         let _messages = broker.subscribe(request).unwrap();
         loop {
@@ -181,15 +187,15 @@ async fn only_tasks_that_run_are_read_unless_all_are_asked_for() {
             }
         }
     };
-    assert_eq!(asked(false).await, ["last", "new"]);
-    assert_eq!(asked(true).await, ["first", "last", "new", "old"]);
+    assert_eq!(requested_tasks(false).await, ["last", "new"]);
+    assert_eq!(requested_tasks(true).await, ["first", "last", "new", "old"]);
 }
 
 #[tokio::test]
-async fn an_unknown_service_is_refused() {
-    let (_store, broker) = swarm().await;
+async fn rejects_unknown_service() {
+    let (_store, broker) = setup().await;
     let selector = LogSelector { service_ids: vec!["nope".into()], task_ids: Vec::new() };
     let request = SubscribeLogsRequest { selector: Some(selector), options: None };
-    let refusal = broker.subscribe(request).unwrap_err();
-    assert_eq!(refusal.to_string(), "no such task or service: nope");
+    let err = broker.subscribe(request).unwrap_err();
+    assert_eq!(err.to_string(), "no such task or service: nope");
 }

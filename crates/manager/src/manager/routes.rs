@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use swarm_api::attachments_server::AttachmentsServer;
 use swarm_api::audit_server::AuditServer;
 use swarm_api::control_server::ControlServer;
+use swarm_api::diagnostics_server::DiagnosticsServer;
 use swarm_api::dispatcher_server::DispatcherServer;
-use swarm_api::engines_server::EnginesServer;
-use swarm_api::examination_server::ExaminationServer;
-use swarm_api::guests_server::GuestsServer;
+use swarm_api::engine_proxy_server::EngineProxyServer;
 use swarm_api::image_authorization_server::ImageAuthorizationServer;
 use swarm_api::log_broker_server::LogBrokerServer;
 use swarm_api::logs_server::LogsServer;
@@ -23,11 +23,11 @@ use tonic::service::Routes;
 
 use super::Inner;
 use crate::control::Control;
+use crate::control::attachments::AttachmentService;
 use crate::control::audit::AuditService;
-use crate::control::engines::EnginesService;
-use crate::control::examine_networks::ExaminationService;
-use crate::control::guests::GuestService;
+use crate::control::diagnose::DiagnosticsService;
 use crate::control::image_authorization::ImageAuthorizationService;
+use crate::control::node_proxy::EngineProxyService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
 use crate::identity::authorize::{AuthService, Authorizer};
@@ -39,25 +39,25 @@ use crate::leader::usage::UsageService;
 use crate::raft::managers::Managers;
 use crate::raft::membership::MembershipService;
 use crate::raft::replica_read::ReplicaReads;
-use crate::raft::service::{MAX_MESSAGE, RaftService};
+use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
 
 /// Largest request that a client or agent may send, bytes: a config of 1,000 KiB or a batch of task statuses fits.
-const MAX_REQUEST: usize = 8 << 20;
+const MAX_REQUEST_SIZE: usize = 8 << 20;
 
 /// Largest message with lines of logs, bytes: nodes send less than 1 MiB at a time, and some wait for a slow reader.
-const MAX_LOGS: usize = 2 << 20;
+const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
 pub fn routes(inner: &Inner) -> Routes {
     let (store, clock, recorder) = (inner.replica.store(), &inner.clock, &inner.recorder);
     let authorizer =
         Authorizer::new(store.clone(), inner.credentials.identity().cluster_id.clone());
-    let authorizer = authorizer.recorded_by(recorder.clone());
+    let authorizer = authorizer.with_recorder(recorder.clone());
     let managers = Managers::Replicated(inner.replica.clone());
     let leader_state = &inner.leader_state;
 
     let raft = RaftServer::new(RaftService::new(inner.replica.clone()))
-        .max_decoding_message_size(MAX_MESSAGE)
-        .max_encoding_message_size(MAX_MESSAGE);
+        .max_decoding_message_size(MAX_MESSAGE_SIZE)
+        .max_encoding_message_size(MAX_MESSAGE_SIZE);
     let membership = MembershipService::new(store.clone(), managers.clone(), clock.clone());
     let control = Control::new(store.clone(), managers.clone(), clock.clone());
     let audit = AuditService {
@@ -69,17 +69,17 @@ pub fn routes(inner: &Inner) -> Routes {
     let ca = Arc::new(NodeCa::new(store.clone(), clock.clone()));
     let recovery = NodeRecoveryServer::new(Recovery(ca.clone()));
     let snapshots = SnapshotService::new(inner.replica.clone(), clock.clone());
-    let examination = ExaminationService {
+    let diagnostics = DiagnosticsService {
         store: store.clone(),
         managers: managers.clone(),
         credentials: inner.credentials.clone(),
     };
-    let engines = EnginesServer::new(EnginesService {
+    let engine_proxy = EngineProxyServer::new(EngineProxyService {
         store: store.clone(),
         managers: managers.clone(),
         credentials: inner.credentials.clone(),
     });
-    let guests = GuestService::new(store.clone(), clock.clone());
+    let attachments = AttachmentService::new(store.clone(), clock.clone());
     let images = ImageAuthorizationService { store: store.clone() };
     let watch = WatchService::new(store, managers.clone());
     let dispatcher = DispatcherService::new(leader_state.clone());
@@ -91,26 +91,28 @@ pub fn routes(inner: &Inner) -> Routes {
 
     Routes::new(AuthService::new(raft, proxies.authorizer.clone()))
         .add_service(AuthService::new(recovery, proxies.authorizer.clone()))
-        .add_service(AuthService::new(engines, proxies.authorizer.clone()))
-        .add_service(proxies.before(RaftMembershipServer::new(membership)))
+        .add_service(AuthService::new(engine_proxy, proxies.authorizer.clone()))
+        .add_service(proxies.wrap(RaftMembershipServer::new(membership)))
         .add_service(
-            proxies.before(ControlServer::new(control).max_decoding_message_size(MAX_REQUEST)),
+            proxies.wrap(ControlServer::new(control).max_decoding_message_size(MAX_REQUEST_SIZE)),
         )
-        .add_service(proxies.before(AuditServer::new(audit)))
-        .add_service(proxies.before(NodeCaServer::from_arc(ca)))
-        .add_service(proxies.before(WatchServer::new(watch)))
-        .add_service(proxies.before(SnapshotsServer::new(snapshots)))
-        .add_service(proxies.before(ExaminationServer::new(examination)))
+        .add_service(proxies.wrap(AuditServer::new(audit)))
+        .add_service(proxies.wrap(NodeCaServer::from_arc(ca)))
+        .add_service(proxies.wrap(WatchServer::new(watch)))
+        .add_service(proxies.wrap(SnapshotsServer::new(snapshots)))
+        .add_service(proxies.wrap(DiagnosticsServer::new(diagnostics)))
+        .add_service(
+            proxies.wrap(
+                DispatcherServer::new(dispatcher).max_decoding_message_size(MAX_REQUEST_SIZE),
+            ),
+        )
+        .add_service(proxies.wrap(AttachmentsServer::new(attachments)))
+        .add_service(proxies.wrap(ImageAuthorizationServer::new(images)))
+        .add_service(proxies.wrap(UsageServer::new(usage)))
+        .add_service(proxies.wrap(LogsServer::new(logs)))
         .add_service(
             proxies
-                .before(DispatcherServer::new(dispatcher).max_decoding_message_size(MAX_REQUEST)),
-        )
-        .add_service(proxies.before(GuestsServer::new(guests)))
-        .add_service(proxies.before(ImageAuthorizationServer::new(images)))
-        .add_service(proxies.before(UsageServer::new(usage)))
-        .add_service(proxies.before(LogsServer::new(logs)))
-        .add_service(
-            proxies.before(LogBrokerServer::new(broker).max_decoding_message_size(MAX_LOGS)),
+                .wrap(LogBrokerServer::new(broker).max_decoding_message_size(MAX_LOG_MESSAGE_SIZE)),
         )
         .prepare()
 }
@@ -124,7 +126,7 @@ struct Proxies<'a> {
 
 impl Proxies<'_> {
     /// The proxy before `service`.
-    fn before<S>(&self, service: S) -> LeaderProxy<S> {
+    fn wrap<S>(&self, service: S) -> LeaderProxy<S> {
         let Inner { leader_state, peers, not_ready, .. } = self.inner;
         LeaderProxy::new(
             service,

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::{Instant, SystemTime};
 
 use swarm_api::control_client::ControlClient;
+use swarm_api::manager_discovery_server::ManagerDiscoveryServer;
 use swarm_api::node_ca_client::NodeCaClient;
-use swarm_api::whereabouts_server::WhereaboutsServer;
 use swarm_api::*;
 use swarm_ca::{Connection, Identity, JoinToken, Root, anonymous_channel, fetch_root, new_csr};
 use tokio::net::TcpListener;
@@ -14,28 +14,28 @@ use tonic::transport::{Channel, Server};
 
 use super::*;
 
+mod address_change;
 mod callers;
 mod identity;
-mod moving;
-mod retrying;
+mod retries;
 
 /// What the node crate answers with, for a manager without a node.
-struct Place(Manager);
+struct DiscoveryService(Manager);
 
 #[tonic::async_trait]
-impl whereabouts_server::Whereabouts for Place {
+impl manager_discovery_server::ManagerDiscovery for DiscoveryService {
     async fn announce(
         &self,
         request: tonic::Request<AnnounceRequest>,
     ) -> Result<tonic::Response<AnnounceResponse>, tonic::Status> {
         let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Anonymous);
-        self.0.heard(&caller, &request.into_inner().addr)?;
+        self.0.handle_announcement(&caller, &request.into_inner().addr)?;
         let inner = &self.0.0;
-        let places = inner.announcer.book.places().into_iter();
+        let addresses = inner.announcer.book.addresses().into_iter();
         Ok(tonic::Response::new(AnnounceResponse {
             node_id: inner.credentials.identity().node_id.clone(),
-            addr: inner.announcer.own.clone(),
-            managers: places.map(|(node_id, addr)| ManagerPlace { node_id, addr }).collect(),
+            addr: inner.announcer.advertise_addr.clone(),
+            managers: addresses.map(|(node_id, addr)| ManagerAddress { node_id, addr }).collect(),
         }))
     }
 }
@@ -55,7 +55,7 @@ impl Drop for Host {
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -81,7 +81,7 @@ fn serve(manager: &Manager, credentials: &Credentials, listener: TcpListener) ->
     tokio::spawn(serving.clone().run_until_cancelled_owned(accept));
     let server = Server::builder()
         .add_routes(manager.routes())
-        .add_service(WhereaboutsServer::new(Place(manager.clone())))
+        .add_service(ManagerDiscoveryServer::new(DiscoveryService(manager.clone())))
         .serve_with_incoming(ReceiverStream::new(connections));
     tokio::spawn(serving.clone().run_until_cancelled_owned(server));
     serving
@@ -99,13 +99,13 @@ fn config(credentials: &Credentials, dir: &tempfile::TempDir, addr: SocketAddr) 
     }
 }
 
-async fn first() -> Host {
+async fn bootstrap() -> Host {
     let (cluster_id, node_id) = (id::random_id(), id::random_id());
-    let (now, life) = (SystemTime::now(), Duration::from_secs(86_400));
+    let (now, validity) = (SystemTime::now(), Duration::from_secs(86_400));
     let root = Root::generate(&cluster_id, now).unwrap();
     let (key, csr) = new_csr().unwrap();
     let certificate =
-        root.issue(&csr, &node_id, NodeRole::Manager, &cluster_id, life, now).unwrap();
+        root.issue(&csr, &node_id, NodeRole::Manager, &cluster_id, validity, now).unwrap();
     let identity = Identity::new(certificate, key, root.certificate_pem().into()).unwrap();
     let credentials = Credentials::new(identity);
     let seed = ClusterSeed {
@@ -138,15 +138,16 @@ async fn join(remote: &Host, token: &str) -> Host {
         hostname: "joiner".into(),
         ..IssueCertificateRequest::default()
     };
-    let answer = NodeCaClient::new(channel).issue_certificate(request).await.unwrap().into_inner();
-    let identity = Identity::new(answer.certificate_pem, key, answer.root_ca_pem).unwrap();
+    let response =
+        NodeCaClient::new(channel).issue_certificate(request).await.unwrap().into_inner();
+    let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem).unwrap();
     let credentials = Credentials::new(identity);
     let dir = tempfile::tempdir().unwrap();
     let (listener, addr) = listen().await;
     let mode = Mode::Join { remotes: vec![remote.addr.to_string()] };
     let manager = Manager::start(config(&credentials, &dir, addr), mode).await.unwrap();
     let serving = serve(&manager, &credentials, listener);
-    manager.ready(PATIENCE).await.unwrap();
+    manager.ready(TIMEOUT).await.unwrap();
     Host { manager, credentials, addr, dir, serving }
 }
 
@@ -157,16 +158,16 @@ impl Host {
     }
 
     async fn manager_token(&self) -> String {
-        let ask = async || self.control().get_cluster(GetClusterRequest {}).await;
-        let cluster = until(ask).await;
+        let get_cluster = async || self.control().get_cluster(GetClusterRequest {}).await;
+        let cluster = retry(get_cluster).await;
         let root_ca = cluster.into_inner().cluster.unwrap().root_ca.unwrap();
         assert!(root_ca.key_pem.is_empty());
         root_ca.join_tokens.unwrap().manager
     }
 
     async fn nodes(&self) -> Result<Vec<Node>, tonic::Status> {
-        let answer = self.control().list_nodes(ListNodesRequest::default()).await?;
-        Ok(answer.into_inner().nodes)
+        let response = self.control().list_nodes(ListNodesRequest::default()).await?;
+        Ok(response.into_inner().nodes)
     }
 
     async fn add_secret(&self, name: &str) -> Result<(), tonic::Status> {
@@ -182,7 +183,7 @@ impl Host {
     }
 
     /// Starts again, on another port of the same host.
-    async fn start_elsewhere(&mut self) {
+    async fn restart_on_new_port(&mut self) {
         let (listener, addr) = listen().await;
         let remotes = Vec::new();
         let config = config(&self.credentials, &self.dir, addr);
@@ -199,8 +200,8 @@ impl Host {
 }
 
 /// Repeats `attempt` until it succeeds.
-async fn until<T, E: std::fmt::Display>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+async fn retry<T, E: std::fmt::Display>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
             Ok(value) => return value,
@@ -220,34 +221,34 @@ async fn demote(host: &Host, node_id: &str) -> Result<(), tonic::Status> {
     host.control().update_node(demotion).await.map(|_| ())
 }
 
-async fn role_is(host: &Host, node_id: &str, role: NodeRole) -> Result<(), String> {
+async fn check_role(host: &Host, node_id: &str, role: NodeRole) -> Result<(), String> {
     let nodes = host.nodes().await.map_err(|s| s.to_string())?;
     let node = nodes.iter().find(|n| n.id == node_id).ok_or("no such node")?;
     (node.role() == role).then_some(()).ok_or_else(|| format!("role is {:?}", node.role()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_answers_through_the_leader_and_takes_over_from_it() {
-    let first = first().await;
+async fn follower_forwards_requests_and_takes_over_leadership() {
+    let first = bootstrap().await;
     let token = first.manager_token().await;
     let second = join(&first, &token).await;
     let third = join(&second, &token).await;
     // Asked at a follower, written by the leader.
-    until(|| third.add_secret("one")).await;
-    let nodes = until(|| second.nodes()).await;
+    retry(|| third.add_secret("one")).await;
+    let nodes = retry(|| second.nodes()).await;
     let leaders = nodes.iter().filter(|n| n.manager_status.as_ref().is_some_and(|s| s.leader));
     assert_eq!((nodes.len(), leaders.count()), (3, 1));
     first.stop().await;
-    until(|| second.add_secret("two")).await;
+    retry(|| second.add_secret("two")).await;
     let list = async || third.control().list_secrets(ListSecretsRequest::default()).await;
-    assert_eq!(until(list).await.into_inner().secrets.len(), 2);
+    assert_eq!(retry(list).await.into_inner().secrets.len(), 2);
     second.stop().await;
     third.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_manager_that_is_started_again_has_its_cluster_back() {
-    let mut host = first().await;
+async fn restarted_manager_restores_cluster_state() {
+    let mut host = bootstrap().await;
     host.add_secret("one").await.unwrap();
     host.stop().await;
     let (listener, addr) = listen().await;
@@ -256,22 +257,22 @@ async fn a_manager_that_is_started_again_has_its_cluster_back() {
     host.manager = Manager::start(config, mode).await.unwrap();
     host.addr = addr;
     host.serving = serve(&host.manager, &host.credentials, listener);
-    host.manager.ready(PATIENCE).await.unwrap();
-    until(|| host.add_secret("two")).await;
+    host.manager.ready(TIMEOUT).await.unwrap();
+    retry(|| host.add_secret("two")).await;
     let secrets = host.control().list_secrets(ListSecretsRequest::default()).await.unwrap();
     assert_eq!(secrets.into_inner().secrets.len(), 2);
     host.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_demoted_manager_leaves_the_group_and_may_no_longer_operate() {
-    let first = first().await;
+async fn demoted_manager_leaves_raft_and_loses_access() {
+    let first = bootstrap().await;
     let token = first.manager_token().await;
     let second = join(&first, &token).await;
     let third = join(&first, &token).await;
-    let leaver = third.credentials.identity().node_id.clone();
-    until(|| demote(&first, &leaver)).await;
-    until(|| role_is(&first, &leaver, NodeRole::Worker)).await;
+    let demoted_id = third.credentials.identity().node_id.clone();
+    retry(|| demote(&first, &demoted_id)).await;
+    retry(|| check_role(&first, &demoted_id, NodeRole::Worker)).await;
     assert_eq!(first.manager.managers().len(), 2);
     // Its certificate still says manager; the store knows better.
     let mut control =
@@ -284,24 +285,26 @@ async fn a_demoted_manager_leaves_the_group_and_may_no_longer_operate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn agents_learn_where_every_manager_is() {
-    let first = first().await;
+async fn store_contains_all_manager_addresses() {
+    let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
-    let known = || {
+    let addresses = || {
         let view = first.manager.store().view();
         let addr = |n: &Node| n.manager_status.as_ref().map(|s| s.addr.clone());
         view.all::<Node>().filter_map(addr).collect::<std::collections::BTreeSet<_>>()
     };
-    let wanted = [first.addr.to_string(), second.addr.to_string()].into();
-    let found = async || (known() == wanted).then_some(()).ok_or_else(|| format!("{:?}", known()));
-    until(found).await;
+    let expected = [first.addr.to_string(), second.addr.to_string()].into();
+    let check = async || {
+        (addresses() == expected).then_some(()).ok_or_else(|| format!("{:?}", addresses()))
+    };
+    retry(check).await;
     second.stop().await;
     first.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_through_a_follower_ends_as_unavailable_with_its_leader() {
-    let first = first().await;
+async fn forwarded_stream_fails_when_leader_stops() {
+    let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
     let third = join(&first, &first.manager_token().await).await;
     let channel = second.credentials.channel(&second.addr.to_string()).unwrap();
@@ -310,7 +313,7 @@ async fn a_stream_through_a_follower_ends_as_unavailable_with_its_leader() {
     let request = WatchRequest { selectors: vec![selector], ..WatchRequest::default() };
     let mut changes = client.watch(request).await.unwrap().into_inner();
     assert!(changes.message().await.unwrap().unwrap().events.is_empty());
-    until(|| third.add_secret("one")).await;
+    retry(|| third.add_secret("one")).await;
     assert_eq!(changes.message().await.unwrap().unwrap().events.len(), 1);
     first.stop().await;
     let status = changes.message().await.unwrap_err();
@@ -320,20 +323,20 @@ async fn a_stream_through_a_follower_ends_as_unavailable_with_its_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_takes_nothing_acknowledged_with_it() {
+async fn acknowledged_writes_survive_leader_crash() {
     // Its own runtime: dropping it, and Raft's threads with the host, is as sudden as a kill.
-    let doomed = tokio::runtime::Runtime::new().unwrap();
-    let first = doomed.spawn(first()).await.unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let first = runtime.spawn(bootstrap()).await.unwrap();
     let second = join(&first, &first.manager_token().await).await;
     let third = join(&first, &first.manager_token().await).await;
     for name in ["one", "two", "three"] {
-        until(|| third.add_secret(name)).await;
+        retry(|| third.add_secret(name)).await;
     }
-    doomed.shutdown_background();
+    runtime.shutdown_background();
     drop(first);
-    until(|| second.add_secret("four")).await;
+    retry(|| second.add_secret("four")).await;
     let list = async || third.control().list_secrets(ListSecretsRequest::default()).await;
-    assert_eq!(until(list).await.into_inner().secrets.len(), 4);
+    assert_eq!(retry(list).await.into_inner().secrets.len(), 4);
     third.stop().await;
     second.stop().await;
 }

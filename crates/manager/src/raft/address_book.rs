@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use swarm_raft_store::Member;
 
 /// Longest address that is noted, bytes: a host name and a port.
-const MAX_ADDRESS: usize = 260;
+const MAX_ADDRESS_LEN: usize = 260;
 /// Most managers that are noted; clusters have fewer than ten.
 const MAX_MANAGERS: usize = 256;
 
@@ -27,15 +27,15 @@ pub struct AddressBook(Arc<Inner>);
 struct Inner {
     // Without a file, the addresses are lost with the process.
     file: Option<PathBuf>,
-    known: Mutex<BTreeMap<String, KnownAddress>>,
+    entries: Mutex<BTreeMap<String, AddressEntry>>,
 }
 
 /// The address of one manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct KnownAddress {
+struct AddressEntry {
     addr: String,
     /// What the membership said when `addr` was told; empty if that is not known.
-    replaces: String,
+    committed: String,
 }
 
 impl AddressBook {
@@ -49,94 +49,97 @@ impl AddressBook {
                 String::new()
             }
         };
-        let known = Mutex::new(text.lines().filter_map(parse).collect());
-        Self(Arc::new(Inner { file: Some(file.to_owned()), known }))
+        let entries = Mutex::new(text.lines().filter_map(parse).collect());
+        Self(Arc::new(Inner { file: Some(file.to_owned()), entries }))
     }
 
     /// Where to reach `member`, whose address may be one that it had earlier.
     pub fn address(&self, member: &Member) -> String {
-        let known = self.known();
-        known.get(&member.node_id).map_or_else(|| member.addr.clone(), |entry| entry.addr.clone())
+        let entries = self.entries();
+        entries.get(&member.node_id).map_or_else(|| member.addr.clone(), |entry| entry.addr.clone())
     }
 
     /// Node ids and addresses of all that are in it.
-    pub fn places(&self) -> Vec<(String, String)> {
-        self.known().iter().map(|(node_id, entry)| (node_id.clone(), entry.addr.clone())).collect()
+    pub fn addresses(&self) -> Vec<(String, String)> {
+        self.entries()
+            .iter()
+            .map(|(node_id, entry)| (node_id.clone(), entry.addr.clone()))
+            .collect()
     }
 
     /// Takes the addresses of the membership. One that it had before does not replace what was told since.
-    pub fn follow(&self, members: &[Member]) {
-        let mut known = self.known();
-        let before = told(&known);
-        known.retain(|node_id, _| members.iter().any(|m| m.node_id == *node_id));
+    pub fn sync(&self, members: &[Member]) {
+        let mut entries = self.entries();
+        let before = serialize(&entries);
+        entries.retain(|node_id, _| members.iter().any(|m| m.node_id == *node_id));
         for Member { node_id, addr, .. } in members {
-            let is_old = known.get(node_id).is_some_and(|entry| entry.replaces == *addr);
-            if !is_old {
-                let entry = KnownAddress { addr: addr.clone(), replaces: addr.clone() };
-                known.insert(node_id.clone(), entry);
+            let is_unchanged = entries.get(node_id).is_some_and(|entry| entry.committed == *addr);
+            if !is_unchanged {
+                let entry = AddressEntry { addr: addr.clone(), committed: addr.clone() };
+                entries.insert(node_id.clone(), entry);
             }
         }
-        self.keep(&before, &known);
+        self.save_if_changed(&before, &entries);
     }
 
     /// What the node has told of itself. Returns whether it is new.
-    pub fn note(&self, node_id: &str, addr: &str) -> bool {
-        let mut known = self.known();
-        let full = known.len() >= MAX_MANAGERS && !known.contains_key(node_id);
-        if full || !is_word(node_id) || !is_word(addr) {
+    pub fn record(&self, node_id: &str, addr: &str) -> bool {
+        let mut entries = self.entries();
+        let full = entries.len() >= MAX_MANAGERS && !entries.contains_key(node_id);
+        if full || !is_valid_field(node_id) || !is_valid_field(addr) {
             return false;
         }
-        let before = told(&known);
-        let new = || KnownAddress { addr: String::new(), replaces: String::new() };
-        let entry = known.entry(node_id.to_owned()).or_insert_with(new);
+        let before = serialize(&entries);
+        let new = || AddressEntry { addr: String::new(), committed: String::new() };
+        let entry = entries.entry(node_id.to_owned()).or_insert_with(new);
         if entry.addr == addr {
             return false;
         }
         addr.clone_into(&mut entry.addr);
-        self.keep(&before, &known);
+        self.save_if_changed(&before, &entries);
         true
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, KnownAddress>> {
-        self.0.known.lock()
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, AddressEntry>> {
+        self.0.entries.lock()
     }
 
-    fn keep(&self, before: &str, known: &BTreeMap<String, KnownAddress>) {
-        let (Some(file), text) = (&self.0.file, told(known)) else { return };
+    fn save_if_changed(&self, before: &str, entries: &BTreeMap<String, AddressEntry>) {
+        let (Some(file), text) = (&self.0.file, serialize(entries)) else { return };
         if *before == text {
             return;
         }
-        if let Err(error) = swarm_room::save(file, 0o600, text.as_bytes()) {
+        if let Err(error) = swarm_disk::write_atomic(file, 0o600, text.as_bytes()) {
             tracing::warn!(file = %file.display(), %error, "could not save addresses");
         }
     }
 }
 
 /// What is saved: the addresses that the membership does not have.
-fn told(known: &BTreeMap<String, KnownAddress>) -> String {
-    let told = known.iter().filter(|(_, entry)| entry.addr != entry.replaces);
-    let line = |(node_id, entry): (&String, &KnownAddress)| {
-        let replaces = if entry.replaces.is_empty() { "-" } else { &entry.replaces };
-        format!("{node_id} {} {replaces}\n", entry.addr)
+fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
+    let overrides = entries.iter().filter(|(_, entry)| entry.addr != entry.committed);
+    let line = |(node_id, entry): (&String, &AddressEntry)| {
+        let committed = if entry.committed.is_empty() { "-" } else { &entry.committed };
+        format!("{node_id} {} {committed}\n", entry.addr)
     };
-    told.map(line).collect()
+    overrides.map(line).collect()
 }
 
-fn parse(line: &str) -> Option<(String, KnownAddress)> {
-    let mut words = line.split(' ');
-    let (node_id, addr, replaces) = (words.next()?, words.next()?, words.next()?);
-    if words.next().is_some() || !is_word(node_id) || !is_word(addr) {
+fn parse(line: &str) -> Option<(String, AddressEntry)> {
+    let mut fields = line.split(' ');
+    let (node_id, addr, committed) = (fields.next()?, fields.next()?, fields.next()?);
+    if fields.next().is_some() || !is_valid_field(node_id) || !is_valid_field(addr) {
         return None;
     }
-    let replaces = if replaces == "-" { "" } else { replaces };
+    let committed = if committed == "-" { "" } else { committed };
     Some((
         node_id.to_owned(),
-        KnownAddress { addr: addr.to_owned(), replaces: replaces.to_owned() },
+        AddressEntry { addr: addr.to_owned(), committed: committed.to_owned() },
     ))
 }
 
-fn is_word(text: &str) -> bool {
-    !text.is_empty() && text.len() <= MAX_ADDRESS && text.bytes().all(|b| b.is_ascii_graphic())
+fn is_valid_field(text: &str) -> bool {
+    !text.is_empty() && text.len() <= MAX_ADDRESS_LEN && text.bytes().all(|b| b.is_ascii_graphic())
 }
 
 #[cfg(test)]
@@ -148,48 +151,48 @@ mod tests {
     }
 
     #[test]
-    fn what_a_manager_tells_counts_until_the_membership_has_a_new_address() {
+    fn announced_address_overrides_until_membership_changes() {
         let book = AddressBook::default();
         let old = member("m1", "a:1");
         assert_eq!(book.address(&old), "a:1");
-        book.follow(std::slice::from_ref(&old));
-        assert!(book.note("m1", "b:1") && !book.note("m1", "b:1"));
+        book.sync(std::slice::from_ref(&old));
+        assert!(book.record("m1", "b:1") && !book.record("m1", "b:1"));
         // The membership repeats itself.
-        book.follow(std::slice::from_ref(&old));
+        book.sync(std::slice::from_ref(&old));
         assert_eq!(book.address(&old), "b:1");
         // It has caught up, and then it moved again while this manager was told nothing.
-        book.follow(&[member("m1", "b:1")]);
-        book.follow(&[member("m1", "c:1")]);
+        book.sync(&[member("m1", "b:1")]);
+        book.sync(&[member("m1", "c:1")]);
         assert_eq!(book.address(&old), "c:1", "a caller's own idea of the address is older");
-        book.follow(&[]);
-        assert_eq!((book.places().len(), book.address(&old).as_str()), (0, "a:1"));
+        book.sync(&[]);
+        assert_eq!((book.addresses().len(), book.address(&old).as_str()), (0, "a:1"));
     }
 
     #[test]
-    fn what_was_told_survives_a_restart_and_what_the_membership_says_is_not_written() {
+    fn persists_only_announced_addresses() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("addresses");
         let book = AddressBook::open(&file);
-        book.follow(&[member("m1", "a:1"), member("m2", "a:2")]);
+        book.sync(&[member("m1", "a:1"), member("m2", "a:2")]);
         assert!(!file.exists());
-        book.note("m2", "b:2");
-        book.note("m3", "b:3");
-        let again = AddressBook::open(&file);
-        assert_eq!(again.address(&member("m2", "a:2")), "b:2");
-        assert_eq!(again.address(&member("m3", "x:3")), "b:3");
-        again.follow(&[member("m1", "a:1"), member("m2", "b:2")]);
+        book.record("m2", "b:2");
+        book.record("m3", "b:3");
+        let reopened = AddressBook::open(&file);
+        assert_eq!(reopened.address(&member("m2", "a:2")), "b:2");
+        assert_eq!(reopened.address(&member("m3", "x:3")), "b:3");
+        reopened.sync(&[member("m1", "a:1"), member("m2", "b:2")]);
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "");
     }
 
     #[test]
-    fn what_is_no_address_is_not_noted() {
+    fn rejects_invalid_addresses_and_limits_entries() {
         let book = AddressBook::default();
-        for bad in ["", "a b", "a:1\nm9 evil:1 -", &"x".repeat(MAX_ADDRESS + 1)] {
-            assert!(!book.note("m1", bad), "{bad}");
+        for bad in ["", "a b", "a:1\nm9 evil:1 -", &"x".repeat(MAX_ADDRESS_LEN + 1)] {
+            assert!(!book.record("m1", bad), "{bad}");
         }
         for n in 0..2 * MAX_MANAGERS {
-            book.note(&format!("m{n}"), "a:1");
+            book.record(&format!("m{n}"), "a:1");
         }
-        assert_eq!(book.places().len(), MAX_MANAGERS);
+        assert_eq!(book.addresses().len(), MAX_MANAGERS);
     }
 }

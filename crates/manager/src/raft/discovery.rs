@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::whereabouts_client::WhereaboutsClient;
+use swarm_api::manager_discovery_client::ManagerDiscoveryClient;
 use swarm_api::{AnnounceRequest, AnnounceResponse};
 use swarm_ca::Credentials;
 use swarm_raft_store::Member;
@@ -15,7 +15,7 @@ use swarm_raft_store::Member;
 use crate::raft::address_book::AddressBook;
 
 /// How long a node may take to answer: connecting alone takes up to three seconds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Hints that are followed in one round.
 const MAX_HINTS: usize = 16;
 
@@ -41,36 +41,36 @@ impl Target {
 }
 
 /// How an announcement ended.
-pub struct Announced {
+pub struct AnnounceResult {
     /// Who was told.
     pub target: Target,
     /// Its answer, or why there is none.
-    pub answer: Result<AnnounceResponse, String>,
+    pub response: Result<AnnounceResponse, String>,
 }
 
-impl Announced {
+impl AnnounceResult {
     /// Whether a manager answered.
     pub fn is_manager(&self) -> bool {
-        self.answer.as_ref().is_ok_and(|answer| !answer.addr.is_empty())
+        self.response.as_ref().is_ok_and(|response| !response.addr.is_empty())
     }
 }
 
 /// Asks `target`, and tells it that this manager is at `own`, unless that is empty.
-pub async fn tell(
+pub async fn announce(
     credentials: &Credentials,
     target: &Target,
-    own: &str,
+    local_addr: &str,
 ) -> Result<AnnounceResponse, String> {
     let channel = match &target.node_id {
         Some(node_id) => credentials.peer_channel(&target.addr, node_id),
         None => credentials.channel(&target.addr),
     };
-    let mut client = WhereaboutsClient::new(channel.map_err(|e| e.to_string())?);
-    let call = client.announce(AnnounceRequest { addr: own.to_owned() });
-    match tokio::time::timeout(ANSWER_TIMEOUT, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+    let mut client = ManagerDiscoveryClient::new(channel.map_err(|e| e.to_string())?);
+    let call = client.announce(AnnounceRequest { addr: local_addr.to_owned() });
+    match tokio::time::timeout(ANNOUNCE_TIMEOUT, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(cause(&status)),
-        Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no answer within {} s", ANNOUNCE_TIMEOUT.as_secs())),
     }
 }
 
@@ -99,51 +99,53 @@ pub struct Announcer {
     /// Where the addresses of others are noted.
     pub book: AddressBook,
     /// `host:port` of this manager.
-    pub own: String,
+    pub advertise_addr: String,
 }
 
 impl Announcer {
     /// Tells all targets at once, and then those of `members` that they have heard of elsewhere.
-    pub async fn tell(&self, targets: Vec<Target>, members: &[Member]) -> Vec<Announced> {
-        let told = join_all(targets.into_iter().map(|target| self.tell_one(target))).await;
-        let tried: BTreeSet<&str> = told.iter().map(|t| t.target.addr.as_str()).collect();
+    pub async fn announce(&self, targets: Vec<Target>, members: &[Member]) -> Vec<AnnounceResult> {
+        let results = join_all(targets.into_iter().map(|target| self.announce_to(target))).await;
+        let contacted: BTreeSet<&str> = results.iter().map(|t| t.target.addr.as_str()).collect();
         let mut hints = BTreeSet::new();
-        for answer in told.iter().filter_map(|t| t.answer.as_ref().ok()) {
-            let news = answer.managers.iter().filter(|place| {
-                let is_member = members.iter().any(|m| m.node_id == place.node_id);
-                is_member && place.addr != self.own && !tried.contains(place.addr.as_str())
+        for response in results.iter().filter_map(|t| t.response.as_ref().ok()) {
+            let candidates = response.managers.iter().filter(|peer| {
+                let is_member = members.iter().any(|m| m.node_id == peer.node_id);
+                is_member
+                    && peer.addr != self.advertise_addr
+                    && !contacted.contains(peer.addr.as_str())
             });
-            hints.extend(news.map(|place| Target::node(&place.addr, &place.node_id)));
+            hints.extend(candidates.map(|peer| Target::node(&peer.addr, &peer.node_id)));
         }
-        let hints = hints.into_iter().take(MAX_HINTS).map(|target| self.tell_one(target));
-        let more = join_all(hints).await;
-        told.into_iter().chain(more).collect()
+        let hints = hints.into_iter().take(MAX_HINTS).map(|target| self.announce_to(target));
+        let hint_results = join_all(hints).await;
+        results.into_iter().chain(hint_results).collect()
     }
 
-    async fn tell_one(&self, target: Target) -> Announced {
-        let answer = match tell(&self.credentials, &target, &self.own).await {
-            Ok(answer) => self.believe(&target, answer).await,
+    async fn announce_to(&self, target: Target) -> AnnounceResult {
+        let response = match announce(&self.credentials, &target, &self.advertise_addr).await {
+            Ok(response) => self.verify_and_record(&target, response).await,
             Err(reason) => Err(reason),
         };
-        Announced { target, answer }
+        AnnounceResult { target, response }
     }
 
     /// Notes a manager where it was found, once it has proved which one it is.
-    async fn believe(
+    async fn verify_and_record(
         &self,
         target: &Target,
-        answer: AnnounceResponse,
+        response: AnnounceResponse,
     ) -> Result<AnnounceResponse, String> {
-        if answer.addr.is_empty() {
-            return Ok(answer);
+        if response.addr.is_empty() {
+            return Ok(response);
         }
         if target.node_id.is_none() {
-            let same = Target::node(&target.addr, &answer.node_id);
-            tell(&self.credentials, &same, &self.own).await?;
+            let pinned = Target::node(&target.addr, &response.node_id);
+            announce(&self.credentials, &pinned, &self.advertise_addr).await?;
         }
-        if self.book.note(&answer.node_id, &target.addr) {
-            tracing::info!(manager = answer.node_id, addr = target.addr, "a manager was found");
+        if self.book.record(&response.node_id, &target.addr) {
+            tracing::info!(manager = response.node_id, addr = target.addr, "a manager was found");
         }
-        Ok(answer)
+        Ok(response)
     }
 }

@@ -12,7 +12,7 @@ pub async fn run(replica: Replica) -> Result<(), String> {
     loop {
         let limits = store.view().cluster().and_then(|cluster| cluster.spec.as_ref()).map(limits);
         if let Some(limits) = limits.filter(|_| limits != last) {
-            replica.limit_log(limits);
+            replica.set_log_limits(limits);
         }
         last = limits;
         if commits.next().await.is_err() {
@@ -23,9 +23,12 @@ pub async fn run(replica: Replica) -> Result<(), String> {
 
 /// Clusters of older managers do not say.
 fn limits(spec: &ClusterSpec) -> LogLimits {
-    let or = |value: u64, default: u64| if value == 0 { default } else { value };
+    let or_default = |value: u64, default: u64| if value == 0 { default } else { value };
     LogLimits {
-        snapshot_every: or(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
-        keep: or(spec.log_entries_kept, defaults::LOG_ENTRIES_KEPT),
+        snapshot_every: or_default(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
+        retained_entries: or_default(
+            spec.log_entries_for_slow_followers,
+            defaults::LOG_ENTRIES_FOR_SLOW_FOLLOWERS,
+        ),
     }
 }

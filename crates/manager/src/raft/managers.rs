@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_api::control_client::ControlClient;
 use swarm_api::{ListNodesRequest, ManagerStatus, Node, NodeRole, Reachability};
+use swarm_disk::InsufficientSpace;
 use swarm_raft_store::{Member, MemberState, Replica, StoreError};
-use swarm_room::NoRoom;
 
 use crate::raft::peers::Peers;
 
 /// A leader that does not say who answers it by then is not waited for.
-const ASK: Duration = Duration::from_secs(3);
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// All managers, as this one sees them.
 #[derive(Clone)]
@@ -58,17 +58,17 @@ impl Managers {
     }
 
     /// Hands leadership to another manager; does nothing when standalone. Leader only.
-    pub async fn hand_over(&self) -> Result<(), StoreError> {
+    pub async fn transfer_leadership(&self) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         let transfer: BoxFuture<'_, _> = Box::pin(replica.transfer_leadership());
         transfer.await
     }
 
     /// An error while this manager's disk has no room for anything new.
-    pub fn check_room(&self) -> Result<(), NoRoom> {
+    pub fn check_disk_space(&self) -> Result<(), InsufficientSpace> {
         match self {
             Self::Standalone => Ok(()),
-            Self::Replicated(replica) => replica.check_room(),
+            Self::Replicated(replica) => replica.check_disk_space(),
         }
     }
 
@@ -88,15 +88,15 @@ impl Managers {
 
 /// Manager status by node id.
 pub(crate) fn statuses(members: Vec<MemberState>) -> BTreeMap<String, ManagerStatus> {
-    members.into_iter().map(|m| (m.member.node_id.clone(), status_of(m))).collect()
+    members.into_iter().map(|m| (m.member.node_id.clone(), manager_status(m))).collect()
 }
 
 /// The members as the leader sees them; `None` if it does not say.
-pub(crate) async fn members_at(peers: &Peers, leader: &Member) -> Option<Vec<MemberState>> {
+pub(crate) async fn fetch_members(peers: &Peers, leader: &Member) -> Option<Vec<MemberState>> {
     let channel = peers.channel(leader).ok()?;
     let mut control = ControlClient::new(channel);
     let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
-    let nodes = tokio::time::timeout(ASK, control.list_nodes(request)).await.ok()?.ok()?;
+    let nodes = tokio::time::timeout(LIST_TIMEOUT, control.list_nodes(request)).await.ok()?.ok()?;
     let state = |node: Node| {
         let status = node.manager_status?;
         let reachability = status.reachability();
@@ -110,7 +110,7 @@ pub(crate) async fn members_at(peers: &Peers, leader: &Member) -> Option<Vec<Mem
     Some(nodes.into_inner().nodes.into_iter().filter_map(state).collect())
 }
 
-fn status_of(state: MemberState) -> ManagerStatus {
+fn manager_status(state: MemberState) -> ManagerStatus {
     let reachability = if !state.voter {
         // It is let in, but nothing may count on it yet.
         Reachability::Unknown

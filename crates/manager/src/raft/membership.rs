@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
-use crate::raft::quorum::may_leave;
+use crate::raft::quorum::check_removal;
 
 mod service;
 #[cfg(test)]
@@ -23,62 +23,64 @@ mod tests;
 pub use service::MembershipService;
 
 /// How soon a demotion that was not safe yet is tried again.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Gives nodes the roles that their specs ask for. Runs on the leader.
 pub struct RoleManager {
     store: Store,
     managers: Managers,
     clock: Clock,
-    own_id: String,
+    local_id: String,
 }
 
 impl RoleManager {
     /// `own_id` is this manager, which leads.
-    pub fn new(store: Store, managers: Managers, clock: Clock, own_id: String) -> Self {
-        Self { store, managers, clock, own_id }
+    pub fn new(store: Store, managers: Managers, clock: Clock, local_id: String) -> Self {
+        Self { store, managers, clock, local_id }
     }
 
     /// Runs until cancelled. An error means that this manager can no longer lead.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
         let mut commits = self.store.subscribe();
         loop {
-            let settled = self.align().await?;
+            let converged = self.reconcile().await?;
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
-                () = tokio::time::sleep(RETRY), if !settled => {}
-                () = node_change(&mut commits) => {}
+                () = tokio::time::sleep(RETRY_DELAY), if !converged => {}
+                () = wait_for_node_change(&mut commits) => {}
             }
         }
     }
 
     /// One look at all nodes. False: something is to be tried again.
-    async fn align(&self) -> Result<bool, ApiError> {
-        let mut settled = true;
-        for (node_id, wish) in unsettled(&self.store.view()) {
-            let outcome = match wish {
+    async fn reconcile(&self) -> Result<bool, ApiError> {
+        let mut converged = true;
+        for (node_id, desired_role) in pending_role_changes(&self.store.view()) {
+            let outcome = match desired_role {
                 NodeRole::Manager => self.set_role(&node_id, NodeRole::Manager).await,
                 NodeRole::Worker => self.demote(&node_id).await,
             };
             match outcome {
                 Ok(()) => {}
                 // The next leader goes on from here.
-                Err(ApiError::Store(error)) if error.ends_leadership() => return Err(error.into()),
+                Err(ApiError::Store(error)) if error.is_leadership_lost() => {
+                    return Err(error.into());
+                }
                 Err(error) => {
                     let node = node_id;
                     tracing::info!(node, %error, "could not change a node's role yet");
-                    settled = false;
+                    converged = false;
                 }
             }
         }
-        Ok(settled)
+        Ok(converged)
     }
 
     async fn demote(&self, node_id: &str) -> Result<(), ApiError> {
-        may_leave(&self.managers.members(), node_id, &[])?;
+        check_removal(&self.managers.members(), node_id, &[])?;
         // The leader does not expel itself: it hands over, and its successor does.
-        if node_id == self.own_id {
-            self.managers.hand_over().await?;
+        if node_id == self.local_id {
+            self.managers.transfer_leadership().await?;
             return Err(ApiError::Unavailable("leadership was handed over first".into()));
         }
         self.managers.remove(node_id).await?;
@@ -95,7 +97,7 @@ impl RoleManager {
                 {
                     return Ok(());
                 }
-                take_role(&mut node, role);
+                apply_role(&mut node, role);
                 Ok(tx.update(node)?)
             })
             .await
@@ -103,7 +105,7 @@ impl RoleManager {
 }
 
 /// Gives the node its new role, with all that follows from it.
-pub(crate) fn take_role(node: &mut Node, role: NodeRole) {
+pub(crate) fn apply_role(node: &mut Node, role: NodeRole) {
     node.was_manager =
         role == NodeRole::Worker && (node.was_manager || node.role() == NodeRole::Manager);
     node.set_role(role);
@@ -113,7 +115,11 @@ pub(crate) fn take_role(node: &mut Node, role: NodeRole) {
 }
 
 /// Writes down, with their nodes, where the managers are: agents learn it from there.
-pub async fn note(store: &Store, clock: &Clock, members: &[Member]) -> Result<(), ApiError> {
+pub async fn record_addresses(
+    store: &Store,
+    clock: &Clock,
+    members: &[Member],
+) -> Result<(), ApiError> {
     store
         .transact(clock.now_nanos(), |tx| {
             for member in members {
@@ -138,22 +144,23 @@ pub async fn note(store: &Store, clock: &Clock, members: &[Member]) -> Result<()
 }
 
 /// Nodes whose role is not what their spec asks for, and the wish.
-fn unsettled(view: &View) -> Vec<(String, NodeRole)> {
-    let wish = |node: &Node| {
+fn pending_role_changes(view: &View) -> Vec<(String, NodeRole)> {
+    let pending = |node: &Node| {
         let desired = node.spec.as_ref()?.desired_role();
         (desired != node.role()).then(|| (node.id.clone(), desired))
     };
-    view.all::<Node>().filter_map(wish).collect()
+    view.all::<Node>().filter_map(pending).collect()
 }
 
 /// Nodes that are to be workers, some of which may still be managers: their going counts against those that come after.
-pub fn leaving(view: &View) -> Vec<String> {
-    let goes = |n: &&Node| n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Worker);
-    view.all::<Node>().filter(goes).map(|n| n.id.clone()).collect()
+pub fn desired_workers(view: &View) -> Vec<String> {
+    let is_desired_worker =
+        |n: &&Node| n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Worker);
+    view.all::<Node>().filter(is_desired_worker).map(|n| n.id.clone()).collect()
 }
 
 /// Waits for a commit that touches a node.
-async fn node_change(commits: &mut swarm_raft_store::Subscription) {
+async fn wait_for_node_change(commits: &mut swarm_raft_store::Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {
             commits.resync();

@@ -11,70 +11,70 @@ use tokio::sync::watch;
 
 /// How the last call to each peer ended, by node id. Clones share it.
 #[derive(Clone, Default)]
-pub struct Contacts(Arc<Mutex<BTreeMap<String, Silence>>>);
+pub struct PeerFailures(Arc<Mutex<BTreeMap<String, PeerFailure>>>);
 
 /// A peer that did not answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Silence {
+struct PeerFailure {
     addr: String,
     reason: String,
 }
 
-impl Contacts {
+impl PeerFailures {
     /// A call to the peer at `addr` begins.
-    pub fn call(&self, node_id: &str, addr: String) -> Call {
-        Call { contacts: self.clone(), node_id: node_id.to_owned(), addr, ended: false }
+    pub fn start_call(&self, node_id: &str, addr: String) -> PendingCall {
+        PendingCall { failures: self.clone(), node_id: node_id.to_owned(), addr, completed: false }
     }
 
-    fn answered(&self, node_id: &str) {
+    fn record_success(&self, node_id: &str) {
         self.0.lock().remove(node_id);
     }
 
-    fn silent(&self, node_id: &str, addr: &str, reason: &str) {
-        let silence = Silence { addr: addr.to_owned(), reason: reason.to_owned() };
-        let mut all = self.0.lock();
-        all.insert(node_id.to_owned(), silence);
+    fn record_failure(&self, node_id: &str, addr: &str, reason: &str) {
+        let failure = PeerFailure { addr: addr.to_owned(), reason: reason.to_owned() };
+        let mut failures = self.0.lock();
+        failures.insert(node_id.to_owned(), failure);
     }
 
     /// The peer did not answer in time. A reason that an earlier call gave for the same address says more, and stays.
-    fn late(&self, node_id: &str, addr: &str) {
-        if self.of(node_id).is_none_or(|silence| silence.addr != addr) {
-            self.silent(node_id, addr, "no answer in time");
+    fn record_timeout(&self, node_id: &str, addr: &str) {
+        if self.get(node_id).is_none_or(|failure| failure.addr != addr) {
+            self.record_failure(node_id, addr, "no answer in time");
         }
     }
 
-    fn of(&self, node_id: &str) -> Option<Silence> {
+    fn get(&self, node_id: &str) -> Option<PeerFailure> {
         self.0.lock().get(node_id).cloned()
     }
 }
 
 /// A call to a peer under way. Dropped before its end, the peer was too slow.
-pub struct Call {
-    contacts: Contacts,
+pub struct PendingCall {
+    failures: PeerFailures,
     node_id: String,
     addr: String,
-    ended: bool,
+    completed: bool,
 }
 
-impl Call {
+impl PendingCall {
     /// The peer answered.
-    pub fn answered(mut self) {
-        self.ended = true;
-        self.contacts.answered(&self.node_id);
+    pub fn succeeded(mut self) {
+        self.completed = true;
+        self.failures.record_success(&self.node_id);
     }
 
     /// It did not, for this reason. Returns the address it was called at.
     pub fn failed(mut self, reason: &str) -> String {
-        self.ended = true;
-        self.contacts.silent(&self.node_id, &self.addr, reason);
+        self.completed = true;
+        self.failures.record_failure(&self.node_id, &self.addr, reason);
         std::mem::take(&mut self.addr)
     }
 }
 
-impl Drop for Call {
+impl Drop for PendingCall {
     fn drop(&mut self) {
-        if !self.ended {
-            self.contacts.late(&self.node_id, &self.addr);
+        if !self.completed {
+            self.failures.record_timeout(&self.node_id, &self.addr);
         }
     }
 }
@@ -83,46 +83,46 @@ impl Drop for Call {
 #[derive(Clone)]
 pub struct NotReadyReason {
     pub replica: Replica,
-    pub contacts: Contacts,
+    pub failures: PeerFailures,
     /// What keeps it out of the group; `None` once it is in.
-    pub entry: watch::Receiver<Option<String>>,
+    pub join_status: watch::Receiver<Option<String>>,
     pub fatal: watch::Receiver<Option<String>>,
 }
 
 impl NotReadyReason {
     /// The reason in one line.
     pub fn message(&self) -> String {
-        let failed = self.fatal.borrow().clone();
-        let outside = failed.or_else(|| self.entry.borrow().clone());
-        outside.unwrap_or_else(|| self.silence())
+        let fatal = self.fatal.borrow().clone();
+        let reason = fatal.or_else(|| self.join_status.borrow().clone());
+        reason.unwrap_or_else(|| self.quorum_message())
     }
 
-    fn silence(&self) -> String {
+    fn quorum_message(&self) -> String {
         let group = self.replica.group().borrow().clone();
         let view = self.replica.store().view();
-        let silent: Vec<String> = group
+        let unreachable: Vec<String> = group
             .iter()
             .filter_map(|member| {
-                let Silence { addr, reason } = self.contacts.of(&member.node_id)?;
+                let PeerFailure { addr, reason } = self.failures.get(&member.node_id)?;
                 let name = view.get::<Node>(&member.node_id).map_or("", Node::hostname);
                 let name = if name.is_empty() { &member.node_id } else { name };
                 Some(format!("{name} at {addr}: {reason}"))
             })
             .collect();
-        describe(group.len(), &silent)
+        describe(group.len(), &unreachable)
     }
 }
 
-fn describe(managers: usize, silent: &[String]) -> String {
-    if silent.is_empty() {
+fn describe(managers: usize, unreachable: &[String]) -> String {
+    if unreachable.is_empty() {
         return "an election is under way".into();
     }
     format!(
         "{} of {managers} managers answer and {} are needed; no answer from {}; if one has another \
          address now, name it with 'swarmctl cluster set-managers ADDRESS'",
-        managers.saturating_sub(silent.len()),
+        managers.saturating_sub(unreachable.len()),
         quorum(managers),
-        silent.join(", ")
+        unreachable.join(", ")
     )
 }
 
@@ -131,11 +131,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_does_not_answer_is_named_with_address_and_reason_and_a_way_out() {
-        let silent = ["m2 at a:1: connection refused".to_owned(), "m3 at b:1: timed out".into()];
-        let said = describe(3, &silent);
+    fn message_lists_unreachable_managers_and_hint() {
+        let unreachable =
+            ["m2 at a:1: connection refused".to_owned(), "m3 at b:1: timed out".into()];
+        let message = describe(3, &unreachable);
         assert_eq!(
-            said,
+            message,
             "1 of 3 managers answer and 2 are needed; no answer from m2 at a:1: connection \
              refused, m3 at b:1: timed out; if one has another address now, name it with 'swarmctl \
              cluster set-managers ADDRESS'"
@@ -144,16 +145,16 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_answers_again_is_not_silent_any_more() {
-        let contacts = Contacts::default();
-        let call = || contacts.call("m2", "a:1".into());
-        let reason = || contacts.of("m2").map(|silence| silence.reason);
+    fn response_clears_peer_failure() {
+        let failures = PeerFailures::default();
+        let call = || failures.start_call("m2", "a:1".into());
+        let reason = || failures.get("m2").map(|failure| failure.reason);
         drop(call());
         assert_eq!(reason().as_deref(), Some("no answer in time"));
         assert_eq!(call().failed("refused"), "a:1");
         drop(call());
         assert_eq!(reason().as_deref(), Some("refused"));
-        call().answered();
+        call().succeeded();
         assert_eq!(reason(), None);
     }
 }

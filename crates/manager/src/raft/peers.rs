@@ -21,7 +21,7 @@ const MAX_CHANNELS: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// This manager's own requests.
-    Own,
+    Local,
     /// Forwarded sessions and heartbeats of nodes.
     Sessions,
     /// Other forwarded requests of nodes.
@@ -34,12 +34,12 @@ pub enum Lane {
 
 impl Lane {
     /// Returns the lane for a request of `caller` to `path`.
-    pub fn of(caller: Option<&Caller>, path: &str) -> Self {
+    pub fn for_request(caller: Option<&Caller>, path: &str) -> Self {
         match caller {
             _ if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) => {
                 Self::Sessions
             }
-            None => Self::Own,
+            None => Self::Local,
             Some(caller) if is_node(caller) => Self::Nodes,
             Some(caller) if caller.tier == Tier::Anonymous => Self::Anonymous,
             Some(caller) => Self::User(caller.clone()),
@@ -75,14 +75,16 @@ impl Peers {
 
     /// The channel to `member`; the far end must prove that it is this node. A member that moved gets a new channel.
     pub fn channel(&self, member: &Member) -> Result<Channel, CaError> {
-        self.lane(member, Lane::Own)
+        self.lane(member, Lane::Local)
     }
 
     /// Like [`Self::channel`], on the connection of `lane`.
     pub fn lane(&self, member: &Member, lane: Lane) -> Result<Channel, CaError> {
         let (addr, key) = (self.address(member), (member.node_id.clone(), lane));
         let mut channels = self.channels.lock();
-        if let Some((_, channel)) = channels.get(&key).filter(|(at, _)| *at == addr) {
+        if let Some((_, channel)) =
+            channels.get(&key).filter(|(cached_addr, _)| *cached_addr == addr)
+        {
             return Ok(channel.clone());
         }
         if channels.len() >= MAX_CHANNELS {
@@ -99,9 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_share_no_connection_with_heartbeats_or_each_other() {
+    fn users_get_separate_lanes() {
         let heartbeat = "/swarm.v1.Dispatcher/Heartbeat";
-        let lane = |tier, name: &str, path| Lane::of(Some(&Caller::new(tier, name)), path);
+        let lane = |tier, name: &str, path| Lane::for_request(Some(&Caller::new(tier, name)), path);
         assert_eq!(lane(Tier::Worker, "w1", heartbeat), Lane::Sessions);
         assert_eq!(lane(Tier::Worker, "w1", "/swarm.v1.LogBroker/PublishLogs"), Lane::Nodes);
         assert_eq!(lane(Tier::Anonymous, "a", heartbeat), Lane::Anonymous);

@@ -7,46 +7,48 @@ use crate::error::ApiError;
 
 /// Whether `node_id` may leave the managers: refuses the last one, and what would leave fewer that answer than a majority.
 /// Those that are `leaving` already count as gone. Says the arithmetic.
-pub fn may_leave(
+pub fn check_removal(
     members: &[MemberState],
     node_id: &str,
     leaving: &[String],
 ) -> Result<(), ApiError> {
-    let votes = members.iter().any(|m| m.voter && m.member.node_id == node_id);
-    if !votes {
+    let is_voter = members.iter().any(|m| m.voter && m.member.node_id == node_id);
+    if !is_voter {
         return Ok(());
     }
-    let (removal, also) = departure(members, node_id, leaving);
-    if removal.left == 0 {
-        let text = "attempting to demote the last manager of the swarm: promote another node first";
-        return Err(ApiError::Conflict(format!("{text} ({removal}{also})")));
+    let (removal, suffix) = quorum_impact(members, node_id, leaving);
+    if removal.remaining == 0 {
+        let message =
+            "attempting to demote the last manager of the swarm: promote another node first";
+        return Err(ApiError::Conflict(format!("{message} ({removal}{suffix})")));
     }
     if !removal.keeps_quorum() {
         return Err(ApiError::Conflict(format!(
             "can't remove manager {node_id} from the raft: this would result in a loss of quorum \
-             ({removal}{also})"
+             ({removal}{suffix})"
         )));
     }
     Ok(())
 }
 
 /// What the managers come to without `node_id` and those that are leaving already, and words for the latter.
-fn departure(members: &[MemberState], node_id: &str, leaving: &[String]) -> (Removal, String) {
-    let goes = |m: &MemberState| m.member.node_id == node_id || leaving.contains(&m.member.node_id);
-    let counts = |id: &&String| {
+fn quorum_impact(members: &[MemberState], node_id: &str, leaving: &[String]) -> (Removal, String) {
+    let is_removed =
+        |m: &MemberState| m.member.node_id == node_id || leaving.contains(&m.member.node_id);
+    let is_other_voter = |id: &&String| {
         *id != node_id && members.iter().any(|m| m.voter && m.member.node_id == **id)
     };
-    let others: Vec<&str> = leaving.iter().filter(counts).map(String::as_str).collect();
-    let also = match others.as_slice() {
+    let demoting: Vec<&str> = leaving.iter().filter(is_other_voter).map(String::as_str).collect();
+    let also = match demoting.as_slice() {
         [] => String::new(),
-        others => format!("; already being demoted: {}", others.join(", ")),
+        demoting => format!("; already being demoted: {}", demoting.join(", ")),
     };
-    (Removal::of(members, goes), also)
+    (Removal::new(members, is_removed), also)
 }
 
 /// What a manager's going would come to, in words; for refusals that have another reason.
-pub fn arithmetic(members: &[MemberState], node_id: &str) -> String {
-    Removal::of(members, |m| m.member.node_id == node_id).to_string()
+pub fn describe_removal(members: &[MemberState], node_id: &str) -> String {
+    Removal::new(members, |m| m.member.node_id == node_id).to_string()
 }
 
 #[cfg(test)]
@@ -61,40 +63,40 @@ mod tests {
     }
 
     #[test]
-    fn the_last_manager_may_not_leave() {
-        let refusal = may_leave(&[member("a", true)], "a", &[]).unwrap_err();
-        assert!(refusal.to_string().contains("last manager"), "{refusal}");
+    fn rejects_removing_last_manager() {
+        let err = check_removal(&[member("a", true)], "a", &[]).unwrap_err();
+        assert!(err.to_string().contains("last manager"), "{err}");
     }
 
     #[test]
-    fn a_manager_may_leave_while_a_majority_of_the_rest_is_reachable() {
+    fn allows_removal_that_keeps_quorum() {
         let three = [member("a", true), member("b", true), member("c", true)];
-        assert!(may_leave(&three, "c", &[]).is_ok());
+        assert!(check_removal(&three, "c", &[]).is_ok());
         // The dead one may always be the one that goes.
         let one_dead = [member("a", true), member("b", true), member("c", false)];
-        assert!(may_leave(&one_dead, "c", &[]).is_ok());
-        assert!(may_leave(&one_dead, "a worker", &[]).is_ok());
+        assert!(check_removal(&one_dead, "c", &[]).is_ok());
+        assert!(check_removal(&one_dead, "a worker", &[]).is_ok());
     }
 
     #[test]
-    fn a_manager_whose_leaving_costs_the_quorum_may_not_leave_and_is_told_the_arithmetic() {
+    fn rejects_removal_that_loses_quorum() {
         let one_dead = [member("a", true), member("b", true), member("c", false)];
-        let refusal = may_leave(&one_dead, "b", &[]).unwrap_err().to_string();
-        let wanted = "(3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, \
+        let err = check_removal(&one_dead, "b", &[]).unwrap_err().to_string();
+        let expected = "(3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, \
                       reachable 1)";
-        assert!(refusal.ends_with(wanted), "{refusal}");
+        assert!(err.ends_with(expected), "{err}");
     }
 
     #[test]
-    fn those_that_are_leaving_already_count_as_gone() {
+    fn treats_pending_demotions_as_removed() {
         let names = ["a", "b", "c", "d"];
         let four = names.map(|name| member(name, name != "d"));
-        assert!(may_leave(&four, "b", &[]).is_ok());
-        let refusal = may_leave(&four, "b", &["c".into(), "a worker".into()]).unwrap_err();
-        let refusal = refusal.to_string();
-        assert!(refusal.contains("after this 2 managers, quorum 2, reachable 1"), "{refusal}");
-        assert!(refusal.ends_with("; already being demoted: c)"), "{refusal}");
+        assert!(check_removal(&four, "b", &[]).is_ok());
+        let err = check_removal(&four, "b", &["c".into(), "a worker".into()]).unwrap_err();
+        let err = err.to_string();
+        assert!(err.contains("after this 2 managers, quorum 2, reachable 1"), "{err}");
+        assert!(err.ends_with("; already being demoted: c)"), "{err}");
         let two = [member("a", true), member("b", true)];
-        assert!(may_leave(&two, "a", &["b".into()]).is_err());
+        assert!(check_removal(&two, "a", &["b".into()]).is_err());
     }
 }

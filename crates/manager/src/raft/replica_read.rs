@@ -21,9 +21,9 @@ use crate::raft::managers;
 use crate::raft::peers::Peers;
 
 /// A copy that is not as new by then is far behind: the leader answers.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it counts what the leader said of the managers.
-const FRESH: Duration = Duration::from_secs(1);
+const STATUS_TTL: Duration = Duration::from_secs(1);
 
 /// In the extensions of a request that is answered from this copy. Nothing needs to ask the leader for it.
 #[derive(Clone)]
@@ -38,39 +38,39 @@ pub(crate) struct ReplicaReads {
     store: Store,
     peers: Peers,
     /// The newest version of which a client of this manager may know.
-    seen: Arc<AtomicU64>,
-    managers: Arc<Mutex<Option<Statuses>>>,
+    min_version: Arc<AtomicU64>,
+    managers: Arc<Mutex<Option<CachedStatuses>>>,
 }
 
 /// The managers' statuses as a leader gave them.
-struct Statuses {
+struct CachedStatuses {
     leader: Member,
-    heard: Instant,
+    fetched_at: Instant,
     statuses: Arc<BTreeMap<String, ManagerStatus>>,
 }
 
 impl ReplicaReads {
     /// Of the copy `store`; the leader is asked through `peers`.
     pub fn new(store: Store, peers: Peers) -> Self {
-        Self { store, peers, seen: Arc::default(), managers: Arc::default() }
+        Self { store, peers, min_version: Arc::default(), managers: Arc::default() }
     }
 
     /// Says in the leader's answer which version of the store it has.
-    pub fn sign<B>(&self, answer: &mut Response<B>) {
+    pub fn set_version<B>(&self, response: &mut Response<B>) {
         let version = HeaderValue::from(self.store.view().version());
-        answer.headers_mut().insert(VERSION, version);
+        response.headers_mut().insert(VERSION, version);
     }
 
     /// Takes note of a leader's answer: later reads here show what it shows.
-    pub fn note<B>(&self, answer: &Response<B>) {
+    pub fn observe_version<B>(&self, response: &Response<B>) {
         let version =
-            answer.headers().get(VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
-        self.seen.fetch_max(version.unwrap_or(0), Ordering::AcqRel);
+            response.headers().get(VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
+        self.min_version.fetch_max(version.unwrap_or(0), Ordering::AcqRel);
     }
 
     /// How to answer a read here; `None` if the leader is to answer it.
     pub async fn admit(&self, read: Read, leader: &Member) -> Option<ReplicaRead> {
-        timeout(CATCH_UP, self.catch_up()).await.ok()?;
+        timeout(CATCH_UP_TIMEOUT, self.catch_up()).await.ok()?;
         let statuses = match read {
             Read::Nodes => {
                 // In a task of its own: a throttled caller must not hold the lock that other callers wait for.
@@ -78,18 +78,18 @@ impl ReplicaReads {
                 let statuses = tokio::spawn(async move { reads.statuses(&leader).await });
                 AbortOnDropHandle::new(statuses).await.ok()??
             }
-            Read::Others => Arc::default(),
+            Read::Objects => Arc::default(),
         };
         Some(ReplicaRead { statuses })
     }
 
     async fn catch_up(&self) {
-        let wanted = self.seen.load(Ordering::Acquire);
-        if self.store.view().version() >= wanted {
+        let target = self.min_version.load(Ordering::Acquire);
+        if self.store.view().version() >= target {
             return;
         }
         let mut commits = self.store.subscribe();
-        while self.store.view().version() < wanted {
+        while self.store.view().version() < target {
             if commits.next().await.is_err() {
                 commits.resync();
             }
@@ -99,16 +99,17 @@ impl ReplicaReads {
     /// The managers as `leader` sees them, asked for at most once in a while.
     async fn statuses(&self, leader: &Member) -> Option<Arc<BTreeMap<String, ManagerStatus>>> {
         let mut managers = self.managers.lock().await;
-        if let Some(known) = &*managers
-            && known.leader == *leader
-            && known.heard.elapsed() < FRESH
+        if let Some(cached) = &*managers
+            && cached.leader == *leader
+            && cached.fetched_at.elapsed() < STATUS_TTL
         {
-            return Some(known.statuses.clone());
+            return Some(cached.statuses.clone());
         }
-        let members = managers::members_at(&self.peers, leader).await?;
+        let members = managers::fetch_members(&self.peers, leader).await?;
         let statuses = Arc::new(managers::statuses(members));
-        let heard = Instant::now();
-        *managers = Some(Statuses { leader: leader.clone(), heard, statuses: statuses.clone() });
+        let fetched_at = Instant::now();
+        *managers =
+            Some(CachedStatuses { leader: leader.clone(), fetched_at, statuses: statuses.clone() });
         Some(statuses)
     }
 }
@@ -119,22 +120,22 @@ pub(crate) enum Read {
     /// Nodes: which managers answer is known to the leader alone.
     Nodes,
     /// Objects that the store has in full.
-    Others,
+    Objects,
 }
 
 impl Read {
     /// What `request` shows, if it only shows something and its client takes that from any manager.
-    pub fn of<B>(request: &Request<B>) -> Option<Self> {
-        request.headers().contains_key(HEADER).then(|| Self::at(request.uri().path()))?
+    pub fn from_request<B>(request: &Request<B>) -> Option<Self> {
+        request.headers().contains_key(HEADER).then(|| Self::from_path(request.uri().path()))?
     }
 
-    fn at(path: &str) -> Option<Self> {
+    fn from_path(path: &str) -> Option<Self> {
         match path.strip_prefix("/swarm.v1.")?.split_once('/')? {
             ("Control", "GetNode" | "ListNodes") => Some(Self::Nodes),
-            ("Control", call) if call.starts_with("Get") || call.starts_with("List") => {
-                Some(Self::Others)
+            ("Control", method) if method.starts_with("Get") || method.starts_with("List") => {
+                Some(Self::Objects)
             }
-            ("Watch", "Watch") => Some(Self::Others),
+            ("Watch", "Watch") => Some(Self::Objects),
             _ => None,
         }
     }
@@ -145,12 +146,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_calls_that_show_objects_are_reads() {
-        assert_eq!(Read::at("/swarm.v1.Control/ListServices"), Some(Read::Others));
-        assert_eq!(Read::at("/swarm.v1.Watch/Watch"), Some(Read::Others));
-        assert_eq!(Read::at("/swarm.v1.Control/GetNode"), Some(Read::Nodes));
+    fn classifies_only_read_only_rpcs() {
+        assert_eq!(Read::from_path("/swarm.v1.Control/ListServices"), Some(Read::Objects));
+        assert_eq!(Read::from_path("/swarm.v1.Watch/Watch"), Some(Read::Objects));
+        assert_eq!(Read::from_path("/swarm.v1.Control/GetNode"), Some(Read::Nodes));
         for path in ["/swarm.v1.Control/CreateService", "/swarm.v1.Logs/SubscribeLogs", "/x"] {
-            assert_eq!(Read::at(path), None, "{path}");
+            assert_eq!(Read::from_path(path), None, "{path}");
         }
     }
 }

@@ -17,35 +17,37 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::identity::authorize::calling_node;
 use crate::raft::discovery::cause;
-use crate::raft::not_ready::{Call, Contacts};
+use crate::raft::not_ready::{PeerFailures, PendingCall};
 use crate::raft::peers::Peers;
 
 /// Largest message between managers: a chunk with its frame, or a batch of log entries.
-pub const MAX_MESSAGE: usize = if CHUNK_BYTES > (16 << 20) { 2 * CHUNK_BYTES } else { 32 << 20 };
+pub const MAX_MESSAGE_SIZE: usize =
+    if CHUNK_BYTES > (16 << 20) { 2 * CHUNK_BYTES } else { 32 << 20 };
 
 /// Carries the replica's calls over mutually authenticated gRPC.
 pub struct PeerTransport {
     peers: Peers,
-    contacts: Contacts,
+    failures: PeerFailures,
 }
 
-type Carried<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
+type TransportFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
 impl PeerTransport {
     /// Its connections are its own: snapshots and heartbeats do not queue behind clients' requests.
-    pub fn new(peers: Peers, contacts: Contacts) -> Self {
-        Self { peers, contacts }
+    pub fn new(peers: Peers, failures: PeerFailures) -> Self {
+        Self { peers, failures }
     }
 
     /// What the call came to, also for those who ask why there is no leader.
-    fn outcome(
-        call: Call,
-        answer: Result<Response<RaftEnvelope>, Status>,
+    fn finish_call(
+        call: PendingCall,
+        response: Result<Response<RaftEnvelope>, Status>,
     ) -> Result<Vec<u8>, TransportError> {
-        let status = match answer {
-            Ok(answer) => {
-                call.answered();
-                return Ok(answer.into_inner().body);
+        let status = match response {
+            Ok(response) => {
+                call.succeeded();
+                return Ok(response.into_inner().body);
             }
             Err(status) => status,
         };
@@ -63,41 +65,45 @@ impl PeerTransport {
             reason: error.to_string(),
         })?;
         Ok(RaftClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE))
+            .max_decoding_message_size(MAX_MESSAGE_SIZE)
+            .max_encoding_message_size(MAX_MESSAGE_SIZE))
     }
 }
 
 impl Transport for PeerTransport {
-    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> Carried<'a> {
+    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> TransportFuture<'a> {
         Box::pin(async move {
             let mut client = self.client(target)?;
-            let call = self.contacts.call(&target.node_id, self.peers.address(target));
+            let call = self.failures.start_call(&target.node_id, self.peers.address(target));
             let envelope = RaftEnvelope { body };
-            let answer = match rpc {
+            let response = match rpc {
                 RaftRpc::Append => client.append(envelope).await,
                 RaftRpc::Vote => client.vote(envelope).await,
                 RaftRpc::TransferLeader => client.transfer_leader(envelope).await,
             };
-            Self::outcome(call, answer)
+            Self::finish_call(call, response)
         })
     }
 
-    fn install_snapshot<'a>(&'a self, target: &'a Member, chunks: ChunkStream) -> Carried<'a> {
+    fn install_snapshot<'a>(
+        &'a self,
+        target: &'a Member,
+        chunks: ChunkStream,
+    ) -> TransportFuture<'a> {
         Box::pin(async move {
             let mut client = self.client(target)?;
-            let call = self.contacts.call(&target.node_id, self.peers.address(target));
-            let answer = client.install_snapshot(Envelopes(chunks)).await;
-            Self::outcome(call, answer)
+            let call = self.failures.start_call(&target.node_id, self.peers.address(target));
+            let response = client.install_snapshot(EnvelopeStream(chunks)).await;
+            Self::finish_call(call, response)
         })
     }
 }
 
 /// A snapshot as it goes over the wire. A chunk that cannot be read ends the stream: the receiver misses the end and refuses
 /// the snapshot.
-struct Envelopes(ChunkStream);
+struct EnvelopeStream(ChunkStream);
 
-impl Stream for Envelopes {
+impl Stream for EnvelopeStream {
     type Item = RaftEnvelope;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RaftEnvelope>> {
@@ -117,7 +123,7 @@ impl RaftService {
         Self { replica }
     }
 
-    async fn answer(
+    async fn handle(
         &self,
         request: Request<RaftEnvelope>,
         rpc: RaftRpc,
@@ -136,18 +142,18 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<RaftEnvelope>,
     ) -> Result<Response<RaftEnvelope>, Status> {
-        self.answer(request, RaftRpc::Append).await
+        self.handle(request, RaftRpc::Append).await
     }
 
     async fn vote(&self, request: Request<RaftEnvelope>) -> Result<Response<RaftEnvelope>, Status> {
-        self.answer(request, RaftRpc::Vote).await
+        self.handle(request, RaftRpc::Vote).await
     }
 
     async fn transfer_leader(
         &self,
         request: Request<RaftEnvelope>,
     ) -> Result<Response<RaftEnvelope>, Status> {
-        self.answer(request, RaftRpc::TransferLeader).await
+        self.handle(request, RaftRpc::TransferLeader).await
     }
 
     async fn install_snapshot(

@@ -19,8 +19,8 @@ mod usage;
 
 pub(crate) use free_subnet::host_routes;
 pub(crate) use network::{allocate_networks, release_networks};
-pub(crate) use node::{attach_node, lacks_network};
+pub(crate) use node::{attach_node, needs_node_attachment};
 pub(crate) use pool::Pools;
 pub(crate) use service::allocate_service;
-pub(crate) use task::{attach_one, attach_task, claim_one};
+pub(crate) use task::{allocate_address, attach_task, claim_address};
 pub(crate) use usage::usage;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_api::defaults::AUTOSCALE_COOLDOWN;
 use swarm_api::time::{from_nanos, nanos, or_default, to_nanos};
-use swarm_api::{Autoscale, ScaleStep, Service, Task, TaskState, service_spec::Mode};
+use swarm_api::{Autoscale, ScaleEvent, Service, Task, TaskState, service_spec::Mode};
 use swarm_raft_store::{Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
 
@@ -16,18 +16,18 @@ use crate::clock::Clock;
 use crate::usage::UsageRecords;
 
 /// How often loads are looked at.
-const LOOK: Duration = Duration::from_secs(5);
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
 /// Loads so near to what is wanted, in percent of it, change nothing.
-const TOLERANCE: u128 = 10;
+const TOLERANCE_PERCENT: u128 = 10;
 /// Steps that a service remembers.
-const STEPS_KEPT: usize = 10;
+const MAX_SCALE_EVENTS: usize = 10;
 /// What a task's load is measured against that neither reserves nor limits CPUs.
 const ONE_CPU: i64 = 1_000_000_000;
 
 /// What is remembered between two looks: how many tasks each service's load needed, and when that was.
 #[derive(Default)]
 pub(crate) struct Scaler {
-    needed: BTreeMap<String, Vec<(i64, u64)>>,
+    history: BTreeMap<String, Vec<(i64, u64)>>,
 }
 
 impl Scaler {
@@ -39,66 +39,69 @@ impl Scaler {
         service: &Service,
         loads: &BTreeMap<String, u64>,
         now: i64,
-    ) -> Option<ScaleStep> {
+    ) -> Option<ScaleEvent> {
         let spec = service.spec.as_ref()?;
         let (config, Some(Mode::Replicated(mode))) = (spec.autoscale.as_ref()?, &spec.mode) else {
             return None;
         };
-        let step = |to, reason| {
+        let scale_to = |to, reason| {
             let from = mode.replicas;
-            (to != from).then(|| ScaleStep { at: Some(from_nanos(now)), from, to, reason })
+            (to != from).then(|| ScaleEvent { timestamp: Some(from_nanos(now)), from, to, reason })
         };
-        let within = mode.replicas.clamp(config.min, config.max);
-        if within != mode.replicas {
-            return step(within, format!("want {} to {} tasks", config.min, config.max));
+        let clamped = mode.replicas.clamp(config.min, config.max);
+        if clamped != mode.replicas {
+            return scale_to(clamped, format!("want {} to {} tasks", config.min, config.max));
         }
-        let (needed, used) = need(view, service, config, loads)?;
+        let (desired, usage) = recommend(view, service, config, loads)?;
         let cooldown = or_default(config.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
-        let since = now.saturating_sub(nanos(cooldown));
-        let seen = self.needed.entry(service.id.clone()).or_default();
+        let window_start = now.saturating_sub(nanos(cooldown));
+        let history = self.history.entry(service.id.clone()).or_default();
         // One look from before that time stays: it says that the time is covered.
-        let covered = seen.iter().rposition(|(at, _)| *at <= since);
-        seen.drain(..covered.unwrap_or(0));
-        seen.push((now, needed));
-        let last =
-            service.scale_steps.last().and_then(|s| s.at.as_ref()).map_or(i64::MIN, to_nanos);
-        let most = seen.iter().map(|(_, needed)| *needed).max().unwrap_or(needed);
-        let reason = format!("cpu at {used}%, want {}%", config.cpu_percent);
-        if last > since {
+        let covered = history.iter().rposition(|(time, _)| *time <= window_start);
+        history.drain(..covered.unwrap_or(0));
+        history.push((now, desired));
+        let last_scaled = service
+            .scale_events
+            .last()
+            .and_then(|s| s.timestamp.as_ref())
+            .map_or(i64::MIN, to_nanos);
+        let peak = history.iter().map(|(_, desired)| *desired).max().unwrap_or(desired);
+        let reason = format!("cpu at {usage}%, want {}%", config.cpu_percent);
+        if last_scaled > window_start {
             return None;
         }
-        if needed > mode.replicas {
-            return step(needed.min(config.max), reason);
+        if desired > mode.replicas {
+            return scale_to(desired.min(config.max), reason);
         }
         // Fewer tasks only when the load has been low for as long as a cooldown.
-        covered.and_then(|_| step(most.clamp(config.min, mode.replicas), reason))
+        covered.and_then(|_| scale_to(peak.clamp(config.min, mode.replicas), reason))
     }
 }
 
 /// How many tasks the load needs, and what the present ones use in percent; `None` if that is not known of all of them.
-fn need(
+fn recommend(
     view: &View,
     service: &Service,
     config: &Autoscale,
     loads: &BTreeMap<String, u64>,
 ) -> Option<(u64, u128)> {
-    let runs =
+    let is_running =
         |t: &&Task| t.state() == TaskState::Running && t.desired_state() == TaskState::Running;
-    let running: Vec<&Task> = view.tasks_of_service(&service.id).filter(runs).collect();
-    let used = running.iter().map(|t| loads.get(&t.id).map(|load| u128::from(*load)));
-    let used: u128 = used.sum::<Option<u128>>()?;
-    let (count, wanted) = (running.len() as u128, u128::from(config.cpu_percent));
-    let percent = (used * 100).checked_div(basis(service) * count)?;
-    if percent.abs_diff(wanted) * 100 <= wanted * TOLERANCE {
+    let running: Vec<&Task> = view.tasks_of_service(&service.id).filter(is_running).collect();
+    let usage = running.iter().map(|t| loads.get(&t.id).map(|load| u128::from(*load)));
+    let usage: u128 = usage.sum::<Option<u128>>()?;
+    let (count, target) = (running.len() as u128, u128::from(config.cpu_percent));
+    let percent = (usage * 100).checked_div(cpu_baseline(service) * count)?;
+    if percent.abs_diff(target) * 100 <= target * TOLERANCE_PERCENT {
         return Some((u64::try_from(count).ok()?, percent));
     }
-    let needed = (used * 100).div_ceil(basis(service) * wanted);
+    let desired = (usage * 100).div_ceil(cpu_baseline(service) * target);
     // Twice as many at most: what is measured of so many more would only be a guess.
-    Some((u64::try_from(needed.min(count * 2)).ok()?, percent))
+    Some((u64::try_from(desired.min(count * 2)).ok()?, percent))
 }
 
 /// Billionths of a CPU that are 100 % for one task.
-fn basis(service: &Service) -> u128 {
+fn cpu_baseline(service: &Service) -> u128 {
     let resources = service.task_spec().and_then(|t| t.resources.clone()).unwrap_or_default();
     let amounts = [resources.reservations, resources.limits].into_iter().flatten();
     let cpus = amounts.map(|r| r.nano_cpus).find(|cpus| *cpus > 0).unwrap_or(ONE_CPU);
@@ -113,9 +116,9 @@ pub(crate) async fn run(
     term: CancellationToken,
 ) -> Result<(), StoreError> {
     let mut scaler = Scaler::default();
-    while term.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
+    while term.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
         let (view, now) = (store.view(), clock.now_nanos());
-        scaler.needed.retain(|id, _| view.get::<Service>(id).is_some());
+        scaler.history.retain(|id, _| view.get::<Service>(id).is_some());
         let is_scaled = |s: &&Service| s.spec.as_ref().is_some_and(|s| s.autoscale.is_some());
         let scaled: Vec<&Service> = view.all::<Service>().filter(is_scaled).collect();
         if scaled.is_empty() {
@@ -133,27 +136,34 @@ pub(crate) async fn run(
 }
 
 /// Writes the step, unless the service was changed meanwhile: then the next look decides anew.
-async fn scale(store: &Store, seen: &Service, step: ScaleStep, now: i64) -> Result<(), StoreError> {
-    let written = store.transact(now, |tx| {
-        let Some(mut service) = tx.view().get::<Service>(&seen.id).cloned() else { return Ok(()) };
+async fn scale(
+    store: &Store,
+    snapshot: &Service,
+    step: ScaleEvent,
+    now: i64,
+) -> Result<(), StoreError> {
+    let result = store.transact(now, |tx| {
+        let Some(mut service) = tx.view().get::<Service>(&snapshot.id).cloned() else {
+            return Ok(());
+        };
         let mode = service.spec.as_mut().and_then(|s| s.mode.as_mut());
         let Some(Mode::Replicated(mode)) = mode else { return Ok(()) };
         if mode.replicas != step.from {
             return Ok(());
         }
         mode.replicas = step.to;
-        service.scale_steps.push(step.clone());
-        let excess = service.scale_steps.len().saturating_sub(STEPS_KEPT);
-        service.scale_steps.drain(..excess);
+        service.scale_events.push(step.clone());
+        let excess = service.scale_events.len().saturating_sub(MAX_SCALE_EVENTS);
+        service.scale_events.drain(..excess);
         tx.update(service)
     });
-    match written.await {
+    match result.await {
         Ok(()) => {
-            let name = seen.spec_name();
+            let name = snapshot.spec_name();
             tracing::info!(service = name, step.from, step.to, step.reason, "scaled a service");
             Ok(())
         }
-        Err(error) if error.ends_leadership() => Err(error),
+        Err(error) if error.is_leadership_lost() => Err(error),
         Err(error) => {
             tracing::warn!(%error, "could not scale a service yet");
             Ok(())
@@ -172,7 +182,7 @@ mod tests {
     const SECOND: i64 = 1_000_000_000;
 
     /// Replicas after each look, ten seconds apart, if each task uses so many percent of a CPU. 60 % are wanted.
-    fn course(replicas: u64, percents: &[u64]) -> Vec<u64> {
+    fn simulate(replicas: u64, percents: &[u64]) -> Vec<u64> {
         let store = Store::standalone();
         let autoscale = Autoscale {
             min: 2,
@@ -184,23 +194,23 @@ mod tests {
         let spec = ServiceSpec { mode, autoscale: Some(autoscale), ..ServiceSpec::default() };
         let service = Service { id: "s".into(), spec: Some(spec), ..Service::default() };
         block_on(store.transact(0, |tx| tx.create(service.clone()))).unwrap();
-        let (mut scaler, mut now, mut seen) = (Scaler::default(), 0, Vec::new());
+        let (mut scaler, mut now, mut counts) = (Scaler::default(), 0, Vec::new());
         for percent in percents {
             now += 10 * SECOND;
-            let replicas = tasks(&store, now);
+            let replicas = sync_tasks(&store, now);
             let loads = (0..replicas).map(|n| (format!("t{n}"), percent * 10_000_000)).collect();
             let service = store.view().get::<Service>("s").cloned().unwrap();
             if let Some(step) = scaler.decide(&store.view(), &service, &loads, now) {
                 block_on(scale(&store, &service, step, now)).unwrap();
             }
-            seen.push(tasks(&store, now));
+            counts.push(sync_tasks(&store, now));
         }
-        seen
+        counts
     }
 
     /// Makes the service's tasks as many as it asks for.
-    fn tasks(store: &Store, now: i64) -> u64 {
-        let made = store.transact(now, |tx| {
+    fn sync_tasks(store: &Store, now: i64) -> u64 {
+        let result = store.transact(now, |tx| {
             let spec = tx.view().get::<Service>("s").and_then(|s| s.spec.clone());
             let Some(Mode::Replicated(mode)) = spec.and_then(|s| s.mode) else { unreachable!() };
             let before = tx.view().count::<Task>() as u64;
@@ -218,24 +228,24 @@ mod tests {
             }
             Ok::<u64, StoreError>(mode.replicas)
         });
-        block_on(made).unwrap()
+        block_on(result).unwrap()
     }
 
     #[test]
-    fn load_beyond_what_is_wanted_adds_tasks_with_a_pause_between_steps() {
-        assert_eq!(course(2, &[90, 90, 90, 90]), [3, 3, 5, 5]);
-        assert_eq!(course(2, &[64, 55, 64]), [2, 2, 2], "near enough");
+    fn scales_up_with_cooldown_between_steps() {
+        assert_eq!(simulate(2, &[90, 90, 90, 90]), [3, 3, 5, 5]);
+        assert_eq!(simulate(2, &[64, 55, 64]), [2, 2, 2], "near enough");
     }
 
     #[test]
-    fn tasks_go_only_when_the_load_was_low_for_long() {
-        assert_eq!(course(6, &[10, 60, 10, 10, 10]), [6, 6, 6, 6, 2]);
+    fn scales_down_only_after_sustained_low_load() {
+        assert_eq!(simulate(6, &[10, 60, 10, 10, 10]), [6, 6, 6, 6, 2]);
     }
 
     #[test]
-    fn the_bounds_hold_whatever_the_load() {
-        assert_eq!(course(1, &[0]), [2]);
-        assert_eq!(course(9, &[100]), [6]);
-        assert_eq!(course(5, &[500, 500, 500, 500]), [6, 6, 6, 6]);
+    fn respects_min_and_max_replicas() {
+        assert_eq!(simulate(1, &[0]), [2]);
+        assert_eq!(simulate(9, &[100]), [6]);
+        assert_eq!(simulate(5, &[500, 500, 500, 500]), [6, 6, 6, 6]);
     }
 }

@@ -1,17 +1,17 @@
 //! Connects running tasks to further networks when users ask for it. The allocator gives the addresses; the passes take them
 //! back when the task has ended or left.
 
-mod guests;
+mod attachments;
 
 use swarm_api::{Network, NetworkAttachment, Node, Task};
 use swarm_raft_store::View;
 
-use super::allocate::{Pools, attach_one};
+use super::allocate::{Pools, allocate_address};
 use super::pass::Pass;
 use super::pass::cache::PassCache;
 
 /// The result of connecting a task.
-pub(crate) struct Connected {
+pub(crate) struct ConnectResult {
     pub(crate) task: Task,
     /// Its node, if that comes into the network too.
     pub(crate) node: Option<Node>,
@@ -23,8 +23,8 @@ pub(crate) struct Connected {
 pub(crate) struct Connector(PassCache);
 
 impl Connector {
-    pub(crate) fn of(view: &View) -> Self {
-        Self(PassCache::of(view))
+    pub(crate) fn new(view: &View) -> Self {
+        Self(PassCache::new(view))
     }
 
     /// The task with one more network. If no address can be had, why.
@@ -33,15 +33,16 @@ impl Connector {
         view: &View,
         task: &Task,
         attachment: NetworkAttachment,
-    ) -> Result<Connected, String> {
-        self.0.follow(view);
+    ) -> Result<ConnectResult, String> {
+        self.0.update(view);
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, 0, &mut no_ids);
-        let mut pools = Pools::of(&pass);
-        let address = attach_one(&mut pass, &mut pools, &task.node_id, &attachment.network_id)?;
+        let mut pools = Pools::new(&pass);
+        let address =
+            allocate_address(&mut pass, &mut pools, &task.node_id, &attachment.network_id)?;
         let mut task = task.clone();
         task.networks.push(NetworkAttachment { address, ..attachment });
         let node = pass.nodes.into_values().next();
-        Ok(Connected { task, node, network: pass.networks.into_values().next() })
+        Ok(ConnectResult { task, node, network: pass.networks.into_values().next() })
     }
 }

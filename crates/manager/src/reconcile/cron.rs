@@ -8,7 +8,7 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use swarm_api::Schedule;
 
 /// Missed times are counted up to here; more are "more".
-const MAX_COUNTED: u64 = 1000;
+const MAX_OCCURRENCES: u64 = 1000;
 
 /// Why a schedule cannot be followed.
 #[derive(Debug, thiserror::Error, PartialEq)]
@@ -34,7 +34,7 @@ pub(crate) struct CronSchedule {
 }
 
 impl CronSchedule {
-    pub(crate) fn of(schedule: &Schedule) -> Result<Self, ScheduleError> {
+    pub(crate) fn parse(schedule: &Schedule) -> Result<Self, ScheduleError> {
         let text = &schedule.cron;
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let cron = parser.build().parse(text).map_err(|error| {
@@ -47,9 +47,9 @@ impl CronSchedule {
                 .get(name)
                 .map_err(|_| ScheduleError::Zone(name.to_owned()))?,
         };
-        let timetable = CronSchedule { cron, zone };
-        match timetable.next_after(0) {
-            Some(_) => Ok(timetable),
+        let parsed = CronSchedule { cron, zone };
+        match parsed.next_after(0) {
+            Some(_) => Ok(parsed),
             None => Err(ScheduleError::Never(text.clone())),
         }
     }
@@ -64,14 +64,14 @@ impl CronSchedule {
 
     /// How many times there are from `first`, which is one, until `now`.
     pub(crate) fn count(&self, first: i64, now: i64) -> u64 {
-        let times = std::iter::successors(Some(first), |at| self.next_after(*at));
-        times.take_while(|at| *at <= now).zip(0..MAX_COUNTED).count() as u64
+        let times = std::iter::successors(Some(first), |time| self.next_after(*time));
+        times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64
     }
 
     /// A time in words, in the schedule's time zone.
-    pub(crate) fn words(&self, nanos: i64) -> String {
-        let at = Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or(Timestamp::MAX);
-        at.to_zoned_datetime(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
+    pub(crate) fn format_time(&self, nanos: i64) -> String {
+        let time = Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or(Timestamp::MAX);
+        time.to_zoned_datetime(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
     }
 }
 
@@ -86,26 +86,26 @@ mod tests {
         i64::try_from(time.as_nanosecond()).unwrap()
     }
 
-    fn timetable(cron: &str, timezone: &str) -> Result<CronSchedule, ScheduleError> {
+    fn schedule(cron: &str, timezone: &str) -> Result<CronSchedule, ScheduleError> {
         let (cron, timezone) = (cron.to_owned(), timezone.to_owned());
-        CronSchedule::of(&Schedule { cron, timezone, ..Schedule::default() })
+        CronSchedule::parse(&Schedule { cron, timezone, ..Schedule::default() })
     }
 
     #[test]
-    fn a_schedule_is_read_in_its_time_zone() {
-        let berlin = timetable("30 7 * * mon-fri", "Europe/Berlin").unwrap();
+    fn evaluates_schedule_in_its_time_zone() {
+        let berlin = schedule("30 7 * * mon-fri", "Europe/Berlin").unwrap();
         // A Thursday in winter, and a Friday in summer.
         let winter = berlin.next_after(at("2026-12-17T00:00:00Z")).unwrap();
         let summer = berlin.next_after(at("2026-07-03T00:00:00Z")).unwrap();
         assert_eq!((winter, summer), (at("2026-12-17T06:30:00Z"), at("2026-07-03T05:30:00Z")));
-        assert_eq!(berlin.words(winter), "2026-12-17 07:30 CET");
-        let utc = timetable("*/5 * * * *", "").unwrap();
+        assert_eq!(berlin.format_time(winter), "2026-12-17 07:30 CET");
+        let utc = schedule("*/5 * * * *", "").unwrap();
         assert_eq!(utc.next_after(at("2026-12-17T00:05:00Z")), Some(at("2026-12-17T00:10:00Z")));
     }
 
     #[test]
-    fn an_hour_that_clocks_leave_out_or_repeat_has_its_time_once() {
-        let night = timetable("30 2 * * *", "Europe/Berlin").unwrap();
+    fn fires_once_across_daylight_saving_transitions() {
+        let night = schedule("30 2 * * *", "Europe/Berlin").unwrap();
         for (day, before) in
             [("spring", "2026-03-28T12:00:00Z"), ("autumn", "2026-10-24T12:00:00Z")]
         {
@@ -119,15 +119,15 @@ mod tests {
     }
 
     #[test]
-    fn missed_times_are_counted_up_to_a_bound() {
-        let minutely = timetable("* * * * *", "").unwrap();
+    fn caps_count_of_missed_occurrences() {
+        let minutely = schedule("* * * * *", "").unwrap();
         assert_eq!(minutely.count(0, 180 * SECOND), 4);
-        assert_eq!(minutely.count(0, i64::MAX / 2), MAX_COUNTED);
+        assert_eq!(minutely.count(0, i64::MAX / 2), MAX_OCCURRENCES);
     }
 
     #[test]
-    fn what_cannot_be_followed_is_refused_in_words() {
-        for (cron, zone, part) in [
+    fn rejects_invalid_schedules() {
+        for (cron, zone, expected) in [
             ("every day", "", "invalid schedule \"every day\""),
             ("61 * * * *", "", "invalid schedule"),
             ("* * * * * *", "", "invalid schedule"),
@@ -135,8 +135,8 @@ mod tests {
             ("0 0 30 2 *", "", "never comes"),
             ("0 0 * * *", "Middle/Earth", "unknown time zone \"Middle/Earth\""),
         ] {
-            let error = timetable(cron, zone).err().unwrap().to_string();
-            assert!(error.contains(part), "{cron}: {error}");
+            let error = schedule(cron, zone).err().unwrap().to_string();
+            assert!(error.contains(expected), "{cron}: {error}");
         }
     }
 }

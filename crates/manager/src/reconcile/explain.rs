@@ -2,12 +2,12 @@
 
 use swarm_api::{Service, Task};
 use swarm_raft_store::View;
-use swarm_scheduler::Verdict;
+use swarm_scheduler::NodeFit;
 
 use super::pass::Pass;
 use super::pass::cache::PassCache;
-use super::place::volume_affinity::keeps_files;
-use super::place::{cluster_of, drivers, group_of};
+use super::schedule::volume_affinity::has_writable_volumes;
+use super::schedule::{network_drivers, scheduler_view, task_group};
 
 /// What all nodes say to `task`, were it not placed yet, or to one more task of the service; the best first.
 pub(crate) fn explain(
@@ -15,29 +15,29 @@ pub(crate) fn explain(
     service: &Service,
     task: Option<&Task>,
     now: i64,
-) -> Vec<Verdict> {
+) -> Vec<NodeFit> {
     let mut no_ids = String::new;
-    let cache = PassCache::of(view);
+    let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
-    let mut cluster = cluster_of(&pass);
+    let mut cluster = scheduler_view(&pass);
     if let Some(task) = task {
         cluster.remove_task(&task.node_id, &task.id);
     }
-    let (drivers, tasks) = (drivers(&pass), task.into_iter().collect::<Vec<_>>());
-    let group = group_of(service, &tasks, &drivers);
-    let mut verdicts =
+    let (drivers, tasks) = (network_drivers(&pass), task.into_iter().collect::<Vec<_>>());
+    let group = task_group(service, &tasks, &drivers);
+    let mut fits =
         group.map_or_else(Vec::new, |group| swarm_scheduler::explain(&cluster, &group, now));
-    if let Some(home) = task.and_then(home) {
-        verdicts.sort_by_key(|v| (v.choice == 0, v.node_id != home, v.choice));
-        let open = verdicts.iter_mut().filter(|v| v.choice > 0);
-        open.zip(1..).for_each(|(verdict, choice)| verdict.choice = choice);
-        verdicts.iter_mut().for_each(|verdict| verdict.home = verdict.node_id == home);
+    if let Some(preferred) = task.and_then(volume_node) {
+        fits.sort_by_key(|v| (v.rank == 0, v.node_id != preferred, v.rank));
+        let eligible = fits.iter_mut().filter(|v| v.rank > 0);
+        eligible.zip(1..).for_each(|(fit, rank)| fit.rank = rank);
+        fits.iter_mut().for_each(|fit| fit.has_volumes = fit.node_id == preferred);
     }
-    verdicts
+    fits
 }
 
 /// The node that has the volumes which the task writes to: the next one of its slot goes there first.
-fn home(task: &Task) -> Option<&str> {
-    let keeps = task.spec.as_ref().is_some_and(|spec| keeps_files(spec));
-    Some(task.node_id.as_str()).filter(|node_id| keeps && !node_id.is_empty())
+fn volume_node(task: &Task) -> Option<&str> {
+    let has_volumes = task.spec.as_ref().is_some_and(|spec| has_writable_volumes(spec));
+    Some(task.node_id.as_str()).filter(|node_id| has_volumes && !node_id.is_empty())
 }

@@ -5,12 +5,13 @@ use swarm_api::time::from_nanos;
 use swarm_api::{Concurrency, JobRun, RunState, Service, defaults};
 
 /// Begins another run. Earlier ones end for it, unless the job's schedule allows several at a time.
-pub(crate) fn begin(service: &mut Service, now: i64, message: &str) {
-    let iteration = service.newest_run().map_or(0, |run| run.iteration) + 1;
-    let several = service.schedule().is_some_and(|s| s.concurrency() == Concurrency::Allow);
+pub(crate) fn start_run(service: &mut Service, now: i64, message: &str) {
+    let iteration = service.latest_run().map_or(0, |run| run.iteration) + 1;
+    let allows_concurrent =
+        service.schedule().is_some_and(|s| s.concurrency() == Concurrency::Allow);
     let runs = &mut service.job_status.get_or_insert_default().runs;
-    for run in runs.iter_mut().filter(|run| !several && run.state() == RunState::Active) {
-        end(run, now, RunState::Replaced, format!("ended for run {iteration}"));
+    for run in runs.iter_mut().filter(|run| !allows_concurrent && run.state() == RunState::Active) {
+        finish_run(run, now, RunState::Replaced, format!("ended for run {iteration}"));
     }
     runs.push(JobRun {
         iteration,
@@ -18,32 +19,33 @@ pub(crate) fn begin(service: &mut Service, now: i64, message: &str) {
         message: message.to_owned(),
         ..JobRun::default()
     });
-    forget(service);
+    prune_history(service);
 }
 
 /// Notes how a run ended.
-pub(crate) fn end(run: &mut JobRun, now: i64, state: RunState, message: String) {
+pub(crate) fn finish_run(run: &mut JobRun, now: i64, state: RunState, message: String) {
     run.set_state(state);
-    run.ended_at = Some(from_nanos(now));
+    run.finished_at = Some(from_nanos(now));
     run.message = message;
 }
 
 /// Forgets ended runs that are not kept; never the newest run. A job without a schedule keeps no other: a change makes it
 /// anew.
-pub(crate) fn forget(service: &mut Service) {
+pub(crate) fn prune_history(service: &mut Service) {
     let keep = match service.schedule() {
         None => 0,
-        Some(schedule) if schedule.history == 0 => defaults::JOB_HISTORY,
-        Some(schedule) => usize::try_from(schedule.history).unwrap_or(usize::MAX),
+        Some(schedule) if schedule.history_limit == 0 => defaults::JOB_HISTORY,
+        Some(schedule) => usize::try_from(schedule.history_limit).unwrap_or(usize::MAX),
     };
     let runs = &mut service.job_status.get_or_insert_default().runs;
-    let ended = runs.iter().filter(|run| run.state() != RunState::Active).count();
-    let mut excess = ended.saturating_sub(keep);
+    let finished = runs.iter().filter(|run| run.state() != RunState::Active).count();
+    let mut excess = finished.saturating_sub(keep);
     let newest = runs.last().map(|run| run.iteration);
     runs.retain(|run| {
-        let goes = excess > 0 && run.state() != RunState::Active && Some(run.iteration) != newest;
-        excess -= usize::from(goes);
-        !goes
+        let should_prune =
+            excess > 0 && run.state() != RunState::Active && Some(run.iteration) != newest;
+        excess -= usize::from(should_prune);
+        !should_prune
     });
 }
 
@@ -66,23 +68,26 @@ mod tests {
     }
 
     #[test]
-    fn a_job_without_a_schedule_has_one_run() {
+    fn unscheduled_job_retains_only_newest_run() {
         let mut service = job(None);
-        (0..3).for_each(|now| begin(&mut service, now, ""));
+        (0..3).for_each(|now| start_run(&mut service, now, ""));
         assert_eq!(iterations(&service), [3]);
     }
 
     #[test]
-    fn a_scheduled_job_keeps_its_last_runs_and_those_that_go_on() {
-        let schedule =
-            Schedule { history: 2, concurrency: Concurrency::Allow.into(), ..Schedule::default() };
+    fn scheduled_job_retains_active_and_recent_runs() {
+        let schedule = Schedule {
+            history_limit: 2,
+            concurrency: Concurrency::Allow.into(),
+            ..Schedule::default()
+        };
         let mut service = job(Some(schedule));
-        (0..5).for_each(|now| begin(&mut service, now, ""));
+        (0..5).for_each(|now| start_run(&mut service, now, ""));
         assert_eq!(iterations(&service), [1, 2, 3, 4, 5]);
         for run in &mut service.job_status.as_mut().unwrap().runs[1..] {
-            end(run, 9, RunState::Complete, String::new());
+            finish_run(run, 9, RunState::Complete, String::new());
         }
-        begin(&mut service, 10, "");
+        start_run(&mut service, 10, "");
         assert_eq!(iterations(&service), [1, 4, 5, 6]);
     }
 }

@@ -24,27 +24,27 @@ use super::pass::wake::Wake;
 pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> Wake {
     match pass.service(service_id) {
         Some(service) if settled::is_settled(pass, service) => Wake::default(),
-        _ => orchestrate_in_full(pass, service_id),
+        _ => orchestrate_full(pass, service_id),
     }
 }
 
 /// As [`orchestrate`], also where the service is at rest and nothing is to be decided.
-pub(crate) fn orchestrate_in_full(pass: &mut Pass<'_>, service_id: &str) -> Wake {
+pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> Wake {
     let mut wake = Wake::default();
-    orphan::orphan(pass, service_id, &mut wake);
+    orphan::orphan_tasks(pass, service_id, &mut wake);
     let Some(service) = pass.service(service_id).cloned() else {
-        abandon(pass, service_id);
-        reap::settle(pass, service_id);
+        remove_all_tasks(pass, service_id);
+        reap::shut_down_unassigned(pass, service_id);
         reap::reap(pass, service_id, None);
         return wake;
     };
     restart::restart(pass, &service, &mut wake);
-    depends_on::release(pass, &service);
+    depends_on::mark_if_met(pass, &service);
     if service.is_job() {
-        job::run(pass, &service, &mut wake);
+        job::reconcile(pass, &service, &mut wake);
     } else {
         if service.is_global() {
-            global::spread(pass, &service);
+            global::reconcile(pass, &service);
         } else {
             replicated::scale(pass, &service);
         }
@@ -54,19 +54,23 @@ pub(crate) fn orchestrate_in_full(pass: &mut Pass<'_>, service_id: &str) -> Wake
     let service = pass.service(service_id).cloned().unwrap_or(service);
     restart::remove_surplus(pass, &service);
     restart::promote(pass, &service, &mut wake);
-    reap::settle(pass, service_id);
+    reap::shut_down_unassigned(pass, service_id);
     reap::reap(pass, service_id, Some(&service));
     wake
 }
 
 /// All tasks of a service that is gone are to be removed.
-fn abandon(pass: &mut Pass<'_>, service_id: &str) {
+fn remove_all_tasks(pass: &mut Pass<'_>, service_id: &str) {
     let ids: Vec<String> = pass.tasks_of_service(service_id).map(|t| t.id.clone()).collect();
     for id in ids {
-        pass.desire(&id, TaskState::Remove);
-        let lost = |t: &Task| !t.node_id.is_empty() && pass.node(&t.node_id).is_none();
-        if pass.task(&id).is_some_and(|t| !t.is_terminal() && lost(t)) {
-            pass.observe(&id, TaskState::Orphaned, "its node was removed from the swarm");
+        pass.raise_desired_state(&id, TaskState::Remove);
+        let node_removed = |t: &Task| !t.node_id.is_empty() && pass.node(&t.node_id).is_none();
+        if pass.task(&id).is_some_and(|t| !t.is_terminal() && node_removed(t)) {
+            pass.set_observed_state(
+                &id,
+                TaskState::Orphaned,
+                "its node was removed from the swarm",
+            );
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct Pass<'a> {
     ids: &'a mut dyn FnMut() -> String,
     /// Tasks written; `None` if removed.
     pub(crate) tasks: HashMap<String, Option<Task>>,
-    made_for_service: BTreeMap<String, Vec<String>>,
+    created_by_service: BTreeMap<String, Vec<String>>,
     /// Tasks written that are on another node than the stored ones, by node.
     moved_to: BTreeMap<String, BTreeSet<String>>,
     /// Stored tasks of the service that was asked for last: the steps of a pass go through the same ones, one after the other.
@@ -56,7 +56,7 @@ impl<'a> Pass<'a> {
             now,
             ids,
             tasks: HashMap::new(),
-            made_for_service: BTreeMap::new(),
+            created_by_service: BTreeMap::new(),
             moved_to: BTreeMap::new(),
             recent: RefCell::new((String::new(), Rc::new([]))),
             template: Interned::default(),
@@ -68,7 +68,7 @@ impl<'a> Pass<'a> {
     }
 
     /// How many more tasks the pass may write.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn remaining_capacity(&self) -> usize {
         MAX_TASKS.saturating_sub(self.tasks.len())
     }
 
@@ -77,7 +77,7 @@ impl<'a> Pass<'a> {
     }
 
     /// The template as tasks hold it.
-    pub(crate) fn shared(&mut self, template: &TaskSpec) -> Interned<TaskSpec> {
+    pub(crate) fn intern_spec(&mut self, template: &TaskSpec) -> Interned<TaskSpec> {
         if *self.template != *template {
             self.template = template.clone().into();
         }
@@ -86,7 +86,7 @@ impl<'a> Pass<'a> {
 
     pub(crate) fn task(&self, id: &str) -> Option<&Task> {
         match self.tasks.get(id) {
-            Some(written) => written.as_ref(),
+            Some(pending) => pending.as_ref(),
             None => self.view.get(id),
         }
     }
@@ -116,24 +116,24 @@ impl<'a> Pass<'a> {
     }
 
     /// Those too that are removed, and only there for tasks that have yet to stop.
-    pub(crate) fn kept_networks(&self) -> impl Iterator<Item = &Network> {
+    pub(crate) fn networks_with_removed(&self) -> impl Iterator<Item = &Network> {
         self.all_networks().chain(self.view.pending_delete())
     }
 
     /// All tasks: the stored ones as they stand now, then those made in this pass.
     pub(crate) fn all_tasks(&self) -> impl Iterator<Item = &Task> {
-        let made = self.made_for_service.values().flatten();
-        self.overlaid(self.view.all::<Task>()).chain(made.filter_map(|id| self.task(id)))
+        let created = self.created_by_service.values().flatten();
+        self.overlaid(self.view.all::<Task>()).chain(created.filter_map(|id| self.task(id)))
     }
 
     pub(crate) fn tasks_of_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
-        let made = self.made_for_service.get(service_id).into_iter().flatten();
-        let stored = self.stored_of_service(service_id);
-        let stored = (0..stored.len()).map(move |at| stored[at]);
-        self.overlaid(stored).chain(made.filter_map(|id| self.task(id)))
+        let created = self.created_by_service.get(service_id).into_iter().flatten();
+        let stored = self.stored_tasks(service_id);
+        let stored = (0..stored.len()).map(move |index| stored[index]);
+        self.overlaid(stored).chain(created.filter_map(|id| self.task(id)))
     }
 
-    fn stored_of_service(&self, service_id: &str) -> Rc<[&'a Task]> {
+    fn stored_tasks(&self, service_id: &str) -> Rc<[&'a Task]> {
         let mut recent = self.recent.borrow_mut();
         if recent.0 != service_id {
             *recent = (service_id.to_owned(), self.view.tasks_of_service(service_id).collect());
@@ -153,7 +153,7 @@ impl<'a> Pass<'a> {
         stored: impl Iterator<Item = &'s Task>,
     ) -> impl Iterator<Item = &'s Task> {
         stored.filter_map(|t| match self.tasks.get(&t.id) {
-            Some(written) => written.as_ref(),
+            Some(pending) => pending.as_ref(),
             None => Some(t),
         })
     }
@@ -165,17 +165,17 @@ impl<'a> Pass<'a> {
         }
         let stored = self.view.get::<Task>(&task.id);
         if stored.is_none_or(|stored| stored.node_id != task.node_id) {
-            self.note_move(&task.id, &task.node_id);
+            self.record_move(&task.id, &task.node_id);
         }
-        let is_made = stored.is_none() && !self.tasks.contains_key(&task.id);
-        if is_made {
-            let made = self.made_for_service.entry(task.service_id.clone()).or_default();
-            made.push(task.id.clone());
+        let is_new = stored.is_none() && !self.tasks.contains_key(&task.id);
+        if is_new {
+            let created = self.created_by_service.entry(task.service_id.clone()).or_default();
+            created.push(task.id.clone());
         }
         self.tasks.insert(task.id.clone(), Some(task));
     }
 
-    fn note_move(&mut self, id: &str, node_id: &str) {
+    fn record_move(&mut self, id: &str, node_id: &str) {
         if !node_id.is_empty() {
             self.moved_to.entry(node_id.to_owned()).or_default().insert(id.to_owned());
         }
@@ -186,30 +186,30 @@ impl<'a> Pass<'a> {
     }
 
     pub(crate) fn edit_task(&mut self, id: &str, edit: impl FnOnce(&mut Task)) {
-        let Some(written) = self.tasks.get_mut(id) else {
+        let Some(pending) = self.tasks.get_mut(id) else {
             let Some(mut task) = self.view.get::<Task>(id).cloned() else { return };
             edit(&mut task);
             return self.put_task(task);
         };
         // Most tasks are edited several times in the pass that makes them.
-        let Some(task) = written else { return };
-        let before = task.node_id.clone();
+        let Some(task) = pending else { return };
+        let old_node_id = task.node_id.clone();
         edit(task);
-        if task.node_id != before {
+        if task.node_id != old_node_id {
             let node_id = task.node_id.clone();
-            self.note_move(id, &node_id);
+            self.record_move(id, &node_id);
         }
     }
 
     /// Raises what is desired of a task; it never falls.
-    pub(crate) fn desire(&mut self, id: &str, desired: TaskState) {
+    pub(crate) fn raise_desired_state(&mut self, id: &str, desired: TaskState) {
         if self.task(id).is_some_and(|t| t.desired_state() < desired) {
             self.edit_task(id, |t| t.set_desired_state(desired));
         }
     }
 
     /// Sets what is observed of a task, where the manager is the one who knows.
-    pub(crate) fn observe(&mut self, id: &str, state: TaskState, message: &str) {
+    pub(crate) fn set_observed_state(&mut self, id: &str, state: TaskState, message: &str) {
         let now = self.now;
         self.edit_task(id, |t| {
             let status = t.status.get_or_insert_default();
@@ -247,7 +247,7 @@ impl<'a> Pass<'a> {
     }
 
     /// When a task was made; now, if in this pass.
-    pub(crate) fn made_at(&self, task: &Task) -> i64 {
+    pub(crate) fn created_at(&self, task: &Task) -> i64 {
         task.meta().and_then(|m| m.created_at.as_ref()).map_or(self.now, to_nanos)
     }
 }

@@ -9,7 +9,7 @@ use swarm_scheduler::{Imbalance, Limits, Move, rebalance};
 
 use super::pass::Pass;
 use super::pass::cache::PassCache;
-use super::place::{cluster_of, drivers, group_of};
+use super::schedule::{network_drivers, scheduler_view, task_group};
 use super::slot::{may_overlap, replicas};
 
 /// A task that is to move.
@@ -25,56 +25,58 @@ pub(crate) struct Relocation {
 }
 
 /// The best moves within these limits.
-pub(crate) fn relocations(view: &View, now: i64, limits: Limits) -> Vec<Relocation> {
+pub(crate) fn plan_relocations(view: &View, now: i64, limits: Limits) -> Vec<Relocation> {
     let mut no_ids = String::new;
-    let cache = PassCache::of(view);
+    let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
-    let drivers = drivers(&pass);
-    let services = pass.all_services().filter_map(|s| Some((s, movable(&pass, s)?)));
+    let drivers = network_drivers(&pass);
+    let services = pass.all_services().filter_map(|s| Some((s, movable_tasks(&pass, s)?)));
     let groups: Vec<_> =
-        services.filter_map(|(service, tasks)| group_of(service, &tasks, &drivers)).collect();
-    let moves = rebalance(&mut cluster_of(&pass), &groups, now, limits);
-    moves.iter().filter_map(|one| relocation(view, one)).collect()
+        services.filter_map(|(service, tasks)| task_group(service, &tasks, &drivers)).collect();
+    let moves = rebalance(&mut scheduler_view(&pass), &groups, now, limits);
+    moves.iter().filter_map(|task_move| relocation(view, task_move)).collect()
 }
 
 /// The tasks of a service that may move: it has all that it is to have, and nothing else is going on.
-fn movable<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Task>> {
+fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Task>> {
     let busy =
         matches!(service.update_state(), UpdateState::Updating | UpdateState::RollbackStarted);
     if busy || service.is_global() || !may_overlap(service) {
         return None;
     }
-    let runs = |t: &&Task| t.is_wanted() && t.state() == TaskState::Running;
-    let mut tasks: Vec<&Task> = pass.tasks_of_service(&service.id).filter(runs).collect();
-    let whole = tasks.len() as u64 >= replicas(service);
+    let is_running = |t: &&Task| t.should_run() && t.state() == TaskState::Running;
+    let mut tasks: Vec<&Task> = pass.tasks_of_service(&service.id).filter(is_running).collect();
+    let is_complete = tasks.len() as u64 >= replicas(service);
     // Others are on their way already.
-    tasks.retain(|t| t.moved_because.is_empty());
-    (whole && !tasks.is_empty()).then_some(tasks)
+    tasks.retain(|t| t.eviction_reason.is_empty());
+    (is_complete && !tasks.is_empty()).then_some(tasks)
 }
 
-fn relocation(view: &View, one: &Move) -> Option<Relocation> {
+fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
     let host = |id: &str| view.get::<Node>(id).map_or(id, Node::hostname).to_owned();
-    let (from, to) = (host(&one.from), host(&one.to));
-    let (had, has) = one.counts;
-    let (what, near) = match one.fixes {
+    let (from, to) = (host(&task_move.from), host(&task_move.to));
+    let (from_count, to_count) = task_move.counts;
+    let (subject, preposition) = match task_move.fixes {
         Imbalance::Branches => ("tasks of the service", "around"),
         Imbalance::Service => ("tasks of the service", "on"),
         Imbalance::Nodes => ("tasks", "on"),
     };
-    let reason = format!("rebalanced: {had} {what} are {near} {from}, {has} {near} {to}");
-    Some(Relocation { task: view.get::<Task>(&one.task_id)?.clone(), from, to, reason })
+    let reason = format!(
+        "rebalanced: {from_count} {subject} are {preposition} {from}, {to_count} {preposition} {to}"
+    );
+    Some(Relocation { task: view.get::<Task>(&task_move.task_id)?.clone(), from, to, reason })
 }
 
 /// Has the tasks moved, those that are still as they were.
 pub(crate) fn relocate(tx: &mut Transaction, moves: &[Relocation]) -> Result<usize, StoreError> {
     let mut count = 0;
-    for one in moves {
-        let task = tx.view().get::<Task>(&one.task.id).cloned();
-        let Some(mut task) = task.filter(|t| t.is_wanted() && t.state() == TaskState::Running)
+    for relocation in moves {
+        let task = tx.view().get::<Task>(&relocation.task.id).cloned();
+        let Some(mut task) = task.filter(|t| t.should_run() && t.state() == TaskState::Running)
         else {
             continue;
         };
-        task.moved_because.clone_from(&one.reason);
+        task.eviction_reason.clone_from(&relocation.reason);
         tx.update(task)?;
         count += 1;
     }

@@ -4,30 +4,30 @@ use prost_types::Timestamp;
 use swarm_api::{Revision, Service, ServiceSpec};
 
 /// Revisions kept beside the present one.
-const KEPT: usize = 10;
+const MAX_REVISIONS: usize = 10;
 
 /// Puts `spec` in the place of the service's spec, which becomes its previous one and, if more than the number of tasks
 /// changes, a revision.
 pub(crate) fn replace(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let Some(old) = service.spec.replace(spec.clone()) else { return };
     if without_scale(&old) != without_scale(&spec) {
-        let number = present(service);
+        let number = current_number(service);
         service.history.push(Revision { number, spec: Some(old.clone()), replaced_at: Some(now) });
-        let excess = service.history.len().saturating_sub(KEPT);
+        let excess = service.history.len().saturating_sub(MAX_REVISIONS);
         service.history.drain(..excess);
     }
     service.previous_spec = Some(old);
 }
 
 /// Number of the present spec.
-pub(crate) fn present(service: &Service) -> u64 {
+pub(crate) fn current_number(service: &Service) -> u64 {
     service.history.last().map_or(1, |revision| revision.number + 1)
 }
 
 /// The spec of revision `number`, for as many tasks as there are now; or which numbers there are, in words.
 pub(crate) fn spec(service: &Service, number: u64) -> Result<ServiceSpec, String> {
-    let found = service.history.iter().find(|revision| revision.number == number);
-    let Some(spec) = found.and_then(|revision| revision.spec.as_ref()) else {
+    let revision = service.history.iter().find(|revision| revision.number == number);
+    let Some(spec) = revision.and_then(|revision| revision.spec.as_ref()) else {
         let numbers = service.history.iter().map(|revision| revision.number.to_string());
         let numbers: Vec<String> = numbers.collect();
         return Err(if numbers.is_empty() {
@@ -35,7 +35,7 @@ pub(crate) fn spec(service: &Service, number: u64) -> Result<ServiceSpec, String
         } else {
             format!(
                 "cannot go back to version {number}: it is at version {}, and {} are kept",
-                present(service),
+                current_number(service),
                 numbers.join(", ")
             )
         });
@@ -59,33 +59,34 @@ mod tests {
 
     use super::*;
 
-    fn with(image: u64, replicas: u64) -> ServiceSpec {
+    fn spec_with(image: u64, replicas: u64) -> ServiceSpec {
         let container = ContainerSpec { image: format!("app:{image}"), ..ContainerSpec::default() };
         let task = TaskSpec { container: Some(container), ..TaskSpec::default() };
         let mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
         ServiceSpec { task: Some(task), mode, ..ServiceSpec::default() }
     }
 
-    fn changed(specs: impl Iterator<Item = ServiceSpec>) -> Service {
-        let mut service = Service { spec: Some(with(0, 1)), ..Service::default() };
+    fn service_after(specs: impl Iterator<Item = ServiceSpec>) -> Service {
+        let mut service = Service { spec: Some(spec_with(0, 1)), ..Service::default() };
         specs.for_each(|spec| replace(&mut service, spec, Timestamp::default()));
         service
     }
 
     #[test]
-    fn a_service_is_brought_back_to_any_kept_revision_but_keeps_its_number_of_tasks() {
-        let service = changed([with(1, 1), with(2, 1), with(2, 5)].into_iter());
-        assert_eq!(present(&service), 3);
-        assert_eq!(spec(&service, 1), Ok(with(0, 5)));
-        assert_eq!(service.previous_spec, Some(with(2, 1)));
+    fn restores_revision_with_current_replica_count() {
+        let service =
+            service_after([spec_with(1, 1), spec_with(2, 1), spec_with(2, 5)].into_iter());
+        assert_eq!(current_number(&service), 3);
+        assert_eq!(spec(&service, 1), Ok(spec_with(0, 5)));
+        assert_eq!(service.previous_spec, Some(spec_with(2, 1)));
     }
 
     #[test]
-    fn the_oldest_revisions_are_forgotten_and_what_is_kept_is_said() {
-        let service = changed((1..=12).map(|image| with(image, 1)));
-        assert_eq!(service.history.len(), KEPT);
+    fn prunes_oldest_revisions_and_lists_available() {
+        let service = service_after((1..=12).map(|image| spec_with(image, 1)));
+        assert_eq!(service.history.len(), MAX_REVISIONS);
         let error = spec(&service, 2).unwrap_err();
         assert!(error.contains("it is at version 13, and 3, 4,"), "{error}");
-        assert!(spec(&changed(std::iter::empty()), 1).unwrap_err().contains("never changed"));
+        assert!(spec(&service_after(std::iter::empty()), 1).unwrap_err().contains("never changed"));
     }
 }

@@ -12,18 +12,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::orchestrate::settled::is_progress;
 use super::pass::backlog::Backlog;
-use super::{PassCache, Plan, Scope, decide_within};
+use super::{PassCache, Plan, Scope, decide_in_scope};
 use crate::clock::Clock;
 
 /// Passes in a row that each wrote something before the loop slows down: an update of many slots takes fewer, so more mean
 /// that two rules disagree, and that must not eat the machine.
 const MAX_BURST: u32 = 1000;
 /// Pause between passes from then on.
-const BURST_PAUSE: Duration = Duration::from_millis(100);
+const BURST_DELAY: Duration = Duration::from_millis(100);
 /// Pause before a pass is tried again after a write that found no majority.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Commits taken in one go before a pass.
-const MAX_JOINED: usize = 10_000;
+const MAX_BATCHED_COMMITS: usize = 10_000;
 
 /// Why reconciling ended.
 #[derive(Debug, thiserror::Error)]
@@ -38,11 +38,11 @@ pub enum ReconcileError {
 
 /// Reconciles until cancelled, or until the store refuses for good.
 pub async fn run(store: Store, cancel: CancellationToken) -> Result<(), ReconcileError> {
-    run_by(store, Clock::system(), cancel).await
+    run_with_clock(store, Clock::system(), cancel).await
 }
 
 /// Like [`run`], with the time of `clock`.
-pub async fn run_by(
+pub async fn run_with_clock(
     store: Store,
     clock: Clock,
     cancel: CancellationToken,
@@ -51,7 +51,7 @@ pub async fn run_by(
     let mut runner = Runner::new(store, clock);
     tokio::select! {
         () = cancel.cancelled() => Ok(()),
-        ended = runner.run(events) => ended,
+        result = runner.run(events) => result,
     }
 }
 
@@ -64,23 +64,23 @@ pub(super) struct Runner {
     cache: PassCache,
     wakes: BTreeMap<String, i64>,
     waiting: BTreeSet<String>,
-    held: BTreeSet<String>,
+    blocked: BTreeSet<String>,
     settled: BTreeSet<String>,
 }
 
 impl Runner {
     pub(super) fn new(store: Store, clock: Clock) -> Runner {
-        let scope = Scope::everything();
-        let (wakes, waiting, held) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let scope = Scope::full();
+        let (wakes, waiting, blocked) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let settled = BTreeSet::new();
         let (backlog, cache) = (Backlog::default(), PassCache::default());
-        Runner { store, clock, scope, backlog, cache, wakes, waiting, held, settled }
+        Runner { store, clock, scope, backlog, cache, wakes, waiting, blocked, settled }
     }
 
     async fn run(&mut self, mut events: Subscription) -> Result<(), ReconcileError> {
         let mut burst = 0;
         loop {
-            if !self.gather(&mut events) {
+            if !self.collect_work(&mut events) {
                 burst = 0;
                 self.wait(&mut events).await;
                 continue;
@@ -92,70 +92,70 @@ impl Runner {
                     passes = burst,
                     "the reconciler keeps changing the state although nothing else does"
                 );
-                tokio::time::sleep(BURST_PAUSE).await;
+                tokio::time::sleep(BURST_DELAY).await;
             }
         }
     }
 
     /// Takes in what has happened and what is due. Returns whether there is anything to look at.
-    pub(super) fn gather(&mut self, events: &mut Subscription) -> bool {
-        self.join(events);
+    pub(super) fn collect_work(&mut self, events: &mut Subscription) -> bool {
+        self.drain_events(events);
         self.wake_due();
         !self.scope.is_empty() || !self.backlog.is_empty()
     }
 
     /// Takes in all commits that are there.
-    fn join(&mut self, events: &mut Subscription) {
-        for _ in 0..MAX_JOINED {
+    fn drain_events(&mut self, events: &mut Subscription) {
+        for _ in 0..MAX_BATCHED_COMMITS {
             let Some(event) = events.next().now_or_never() else { return };
-            self.note(event, events);
+            self.handle_event(event, events);
         }
     }
 
-    fn note(&mut self, event: Result<Arc<Commit>, Lagged>, events: &mut Subscription) {
+    fn handle_event(&mut self, event: Result<Arc<Commit>, Lagged>, events: &mut Subscription) {
         let commit = event.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
         for change in &commit.changes {
-            if !self.is_expected(change) {
-                self.scope.note(change);
+            if !self.is_ignorable(change) {
+                self.scope.add_change(change);
             }
         }
     }
 
     /// Whether it only says that a service at rest stays so, and nobody waits for that.
-    fn is_expected(&self, change: &Change) -> bool {
+    fn is_ignorable(&self, change: &Change) -> bool {
         let (Some(old), Some(new)) = (change.old::<Task>(), change.object::<Task>()) else {
             return false;
         };
         change.action == Action::Updated
-            && self.held.is_empty()
+            && self.blocked.is_empty()
             && self.settled.contains(&new.service_id)
             && is_progress(old, new)
     }
 
     fn wake_due(&mut self) {
         let now = self.clock.now_nanos();
-        let due = self.wakes.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id.clone());
+        let due = self.wakes.iter().filter(|(_, time)| **time <= now).map(|(id, _)| id.clone());
         self.scope.services.extend(due);
     }
 
     /// When services are due though nothing changes.
     pub(super) fn wakes(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.wakes.iter().map(|(service_id, at)| (service_id.as_str(), *at))
+        self.wakes.iter().map(|(service_id, time)| (service_id.as_str(), *time))
     }
 
     async fn wait(&mut self, events: &mut Subscription) {
         let now = self.clock.now_nanos();
-        let next = self.wakes().map(|(_, at)| at).min();
-        let left = next.map(|at| at.saturating_sub(now).max(0).unsigned_abs());
-        let pause = async {
-            match left {
+        let next = self.wakes().map(|(_, time)| time).min();
+        let delay = next.map(|time| time.saturating_sub(now).max(0).unsigned_abs());
+        let timer = async {
+            match delay {
                 Some(nanos) => tokio::time::sleep(Duration::from_nanos(nanos)).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            event = events.next() => self.note(event, events),
-            () = pause => {}
+            event = events.next() => self.handle_event(event, events),
+            () = timer => {}
         }
     }
 
@@ -164,30 +164,35 @@ impl Runner {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
         // Much may have changed, all of it at first: others write meanwhile.
-        self.cache.follow(&view);
-        self.backlog.take_over(&mut scope, &view);
-        self.backlog.share(&mut scope);
+        self.cache.update(&view);
+        self.backlog.defer(&mut scope, &view);
+        self.backlog.take_batch(&mut scope);
         // Whoever may displace others keeps the room that it waits for only while it is looked at.
         let spec = view.cluster().and_then(|c| c.spec.clone());
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
             scope.services.extend(self.waiting.iter().cloned());
         }
         // The services that they wait for may have changed.
-        scope.services.extend(self.held.iter().cloned());
+        scope.services.extend(self.blocked.iter().cloned());
         let now = self.clock.now_nanos();
-        let decided = self
+        let result = self
             .store
             .transact(now, |tx| {
-                self.cache.follow(tx.view());
-                let mut plan = decide_within(&self.cache, now, &mut swarm_api::id::alike(), &scope);
+                self.cache.update(tx.view());
+                let mut plan = decide_in_scope(
+                    &self.cache,
+                    now,
+                    &mut swarm_api::id::common_prefix_ids(),
+                    &scope,
+                );
                 let writes = !plan.is_empty();
                 let complete = plan.apply(tx)?;
                 Ok::<_, StoreError>((plan, writes, complete))
             })
             .await;
-        match decided {
+        match result {
             Ok((plan, writes, complete)) => {
-                self.remember(&plan);
+                self.record_plan(&plan);
                 if complete {
                     self.scope.services.extend(plan.postponed.iter().cloned());
                 } else {
@@ -197,35 +202,35 @@ impl Runner {
             }
             Err(error) => {
                 self.scope = scope;
-                retry(error).await.map(|()| false)
+                handle_error(error).await.map(|()| false)
             }
         }
     }
 
-    fn remember(&mut self, plan: &Plan) {
+    fn record_plan(&mut self, plan: &Plan) {
         for (service_id, wake) in &plan.wakes {
             self.waiting.remove(service_id);
-            self.held.remove(service_id);
+            self.blocked.remove(service_id);
             self.settled.remove(service_id);
             match wake {
-                Some(at) => self.wakes.insert(service_id.clone(), *at),
+                Some(time) => self.wakes.insert(service_id.clone(), *time),
                 None => self.wakes.remove(service_id),
             };
         }
         self.waiting.extend(plan.waiting.iter().cloned());
-        self.held.extend(plan.held.iter().cloned());
+        self.blocked.extend(plan.blocked.iter().cloned());
         self.settled.extend(plan.settled.iter().cloned());
     }
 }
 
 /// Pauses after an error that may pass; returns one that does not.
-async fn retry(error: StoreError) -> Result<(), ReconcileError> {
+async fn handle_error(error: StoreError) -> Result<(), ReconcileError> {
     match error {
         StoreError::NotLeader { .. } => Err(ReconcileError::NotLeader(error)),
         StoreError::Fatal(_) => Err(ReconcileError::Store(error)),
         other => {
             tracing::warn!(error = %other, "could not write what a pass decided; trying again");
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             Ok(())
         }
     }

@@ -20,7 +20,7 @@ const MAX_STEPS: usize = 5000;
 /// How far it looks ahead: an update with pauses of minutes comes to its end.
 const HORIZON: Duration = Duration::from_secs(12 * 3600);
 /// Longest time that a simulation may take: nobody waits longer for the answer, and it keeps a thread busy.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Lets the store's cluster live until it comes to rest or `cancel` fires. Returns whether it came to rest.
 pub(crate) async fn simulate(
@@ -29,29 +29,30 @@ pub(crate) async fn simulate(
     cancel: &CancellationToken,
 ) -> Result<bool, ReconcileError> {
     let time = Arc::new(AtomicI64::new(start));
-    let shown = Arc::clone(&time);
+    let clock_time = Arc::clone(&time);
     let clock = Clock::new(move || {
-        UNIX_EPOCH + Duration::from_nanos(shown.load(Ordering::Relaxed).unsigned_abs())
+        UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed).unsigned_abs())
     });
     let end = start.saturating_add(nanos(HORIZON));
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut runner = Runner::new(store.clone(), clock.clone());
     let mut events = store.subscribe();
-    let mut agents = Agents { told: None, news: store.subscribe() };
+    let mut agents = SimulatedAgents { pending: None, events: store.subscribe() };
     for _ in 0..MAX_STEPS {
-        if begun.elapsed() > PATIENCE || cancel.is_cancelled() {
+        if started.elapsed() > TIMEOUT || cancel.is_cancelled() {
             return Ok(false);
         }
         let now = time.load(Ordering::Relaxed);
-        if runner.gather(&mut events) {
+        if runner.collect_work(&mut events) {
             runner.step().await?;
-        } else if !agents.act(store, &clock).await.map_err(ReconcileError::Store)? {
+        } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
             let view = store.view();
             // Scheduled jobs would go on for ever.
-            let comes =
-                |(id, at): (&str, i64)| (!is_scheduled(&view, id) && at <= end).then_some(at);
-            match runner.wakes().filter_map(comes).min() {
-                Some(at) => time.store(at.max(now.saturating_add(1)), Ordering::Relaxed),
+            let next_wake = |(id, wake_at): (&str, i64)| {
+                (!is_scheduled(&view, id) && wake_at <= end).then_some(wake_at)
+            };
+            match runner.wakes().filter_map(next_wake).min() {
+                Some(wake_at) => time.store(wake_at.max(now.saturating_add(1)), Ordering::Relaxed),
                 None => return Ok(true),
             }
         }
@@ -65,53 +66,54 @@ fn is_scheduled(view: &View, service_id: &str) -> bool {
 }
 
 /// The agents of all nodes that can be heard.
-struct Agents {
+struct SimulatedAgents {
     /// Tasks that may have something to do; `None`: all.
-    told: Option<Vec<String>>,
-    news: Subscription,
+    pending: Option<Vec<String>>,
+    events: Subscription,
 }
 
-impl Agents {
+impl SimulatedAgents {
     /// Reports that what is desired is so. Returns whether there was anything to report.
-    async fn act(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
-        self.listen();
+    async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
+        self.collect_changes();
         let view = store.view();
-        let told: Vec<String> = match self.told.replace(Vec::new()) {
+        let pending: Vec<String> = match self.pending.replace(Vec::new()) {
             Some(ids) => ids,
             None => view.all::<Task>().filter(|t| t.is_on_node()).map(|t| t.id.clone()).collect(),
         };
-        let tasks = told.iter().filter_map(|id| view.get::<Task>(id));
-        let updates: Vec<(&str, TaskStatusUpdate)> =
-            tasks.filter_map(|task| Some((task.node_id.as_str(), update(&view, task)?))).collect();
+        let tasks = pending.iter().filter_map(|id| view.get::<Task>(id));
+        let updates: Vec<(&str, TaskStatusUpdate)> = tasks
+            .filter_map(|task| Some((task.node_id.as_str(), next_status(&view, task)?)))
+            .collect();
         let updates: Vec<_> = updates.iter().map(|(node_id, update)| (*node_id, update)).collect();
         record(store, clock, &updates).await?;
         Ok(!updates.is_empty())
     }
 
-    fn listen(&mut self) {
-        while let Some(event) = self.news.next().now_or_never() {
+    fn collect_changes(&mut self) {
+        while let Some(event) = self.events.next().now_or_never() {
             let Ok(commit) = event else {
-                self.news.resync();
-                self.told = None;
+                self.events.resync();
+                self.pending = None;
                 return;
             };
             let tasks = commit.changes.iter().filter_map(|change| change.object::<Task>());
-            if let Some(told) = &mut self.told {
-                told.extend(tasks.map(|task| task.id.clone()));
+            if let Some(pending) = &mut self.pending {
+                pending.extend(tasks.map(|task| task.id.clone()));
             }
         }
     }
 }
 
 /// What the task's agent would say next; `None` if it has nothing to say, or cannot be heard.
-fn update(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
-    let heard = view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down());
+fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
+    let reachable = view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down());
     let state = match task.desired_state() {
         desired if desired < TaskState::Running => TaskState::Ready,
         desired if desired < TaskState::Shutdown => desired,
         _ => TaskState::Shutdown,
     };
     let status = TaskStatus { state: state.into(), ..TaskStatus::default() };
-    let says = heard && task.is_on_node() && state > task.state();
-    says.then(|| TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
+    let should_report = reachable && task.is_on_node() && state > task.state();
+    should_report.then(|| TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
 }

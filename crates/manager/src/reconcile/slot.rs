@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 use swarm_api::time::to_nanos;
 use swarm_api::{
-    EndReason, Mount, Network, Service, Task, TaskSpec, TaskState, UpdateConfig, UpdateOrder, mount,
+    Mount, Network, Service, Task, TaskSpec, TaskState, TerminationReason, UpdateConfig,
+    UpdateOrder, mount,
 };
 
 use super::pass::Pass;
@@ -26,7 +27,7 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    pub(crate) fn of(task: &Task) -> Slot {
+    pub(crate) fn for_task(task: &Task) -> Slot {
         let node_id = if task.slot == 0 { task.node_id.clone() } else { String::new() };
         Slot { run: task.job_iteration, number: task.slot, node_id }
     }
@@ -37,7 +38,7 @@ pub(crate) fn slots<'d>(pass: &'d Pass<'_>, service_id: &str) -> BTreeMap<Slot, 
     let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
     // Tasks that are to be removed belong to no slot any more, but a new task must wait for them.
     for task in pass.tasks_of_service(service_id) {
-        slots.entry(Slot::of(task)).or_default().push(task);
+        slots.entry(Slot::for_task(task)).or_default().push(task);
     }
     for tasks in slots.values_mut() {
         tasks.sort_by(|a, b| (pass.age_rank(a), &a.id).cmp(&(pass.age_rank(b), &b.id)));
@@ -46,23 +47,25 @@ pub(crate) fn slots<'d>(pass: &'d Pass<'_>, service_id: &str) -> BTreeMap<Slot, 
 }
 
 /// How far the service's tasks are to go.
-pub(crate) fn goal(service: &Service) -> TaskState {
+pub(crate) fn target_state(service: &Service) -> TaskState {
     if service.is_job() { TaskState::Complete } else { TaskState::Running }
 }
 
 /// Ended without having been told to, by its own fault or with its node.
-pub(crate) fn ended_untold(task: &Task) -> bool {
+pub(crate) fn exited_unexpectedly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
-        && end_reason(task) != EndReason::Evicted
+        && termination_reason(task) != TerminationReason::Evicted
 }
 
 /// Ended without having been told to, while its node went on.
-pub(crate) fn died_by_itself(task: &Task) -> bool {
-    ended_untold(task) && end_reason(task) != EndReason::NodeRestarted
+pub(crate) fn self_terminated(task: &Task) -> bool {
+    exited_unexpectedly(task) && termination_reason(task) != TerminationReason::NodeRestarted
 }
 
-fn end_reason(task: &Task) -> EndReason {
-    task.status.as_ref().map_or(EndReason::Unspecified, |status| status.end_reason())
+fn termination_reason(task: &Task) -> TerminationReason {
+    task.status
+        .as_ref()
+        .map_or(TerminationReason::Unspecified, |status| status.termination_reason())
 }
 
 /// Time of the present status, nanoseconds.
@@ -82,21 +85,21 @@ fn has_host_ports(service: &Service) -> bool {
 
 /// The order in which a task is replaced, so far as the service decides it: whether there is room for two is for the
 /// scheduler to say.
-pub(crate) fn order(service: &Service, config: Option<&UpdateConfig>) -> UpdateOrder {
-    let asked = config.map_or(UpdateOrder::StopFirst, |c| c.order());
-    if exclusive(service).is_some() { UpdateOrder::StopFirst } else { asked }
+pub(crate) fn update_order(service: &Service, config: Option<&UpdateConfig>) -> UpdateOrder {
+    let configured = config.map_or(UpdateOrder::StopFirst, |c| c.order());
+    if exclusivity_reason(service).is_some() { UpdateOrder::StopFirst } else { configured }
 }
 
 /// Why two tasks of one slot can never run at the same time, wherever they are, in words.
-pub(crate) fn exclusive(service: &Service) -> Option<&'static str> {
+pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
     let singleton = service.task_spec().is_some_and(|spec| spec.singleton);
     singleton.then_some("a singleton runs only once")
 }
 
 /// Whether the task starts only when the one before it in its slot has stopped.
-pub(crate) fn takes_turn(service: &Service, task: &Task) -> bool {
-    let order = order(service, service.update_config());
-    order == UpdateOrder::StopFirst || !task.waits_because.is_empty()
+pub(crate) fn is_stop_first(service: &Service, task: &Task) -> bool {
+    let update_order = update_order(service, service.update_config());
+    update_order == UpdateOrder::StopFirst || !task.stop_first_reason.is_empty()
 }
 
 /// Whether the task is there to be started, and nothing but the task before it keeps it from that.
@@ -104,17 +107,17 @@ pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
     let due = task.start_after.as_ref().map(to_nanos).is_none_or(|at| at <= pass.now);
     (task.desired_state(), task.state()) == (TaskState::Ready, TaskState::Ready)
         && due
-        && NodeCondition::of(pass, task) == NodeCondition::Healthy
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 
 /// Whether nothing speaks against two tasks of one slot for a moment: no port that only one can have, no files that both
 /// would write, and no job, whose work would be done twice.
 pub(crate) fn may_overlap(service: &Service) -> bool {
-    let writes = |m: &Mount| m.r#type() != mount::Type::Tmpfs && !m.read_only;
-    exclusive(service).is_none()
+    let is_writable = |m: &Mount| m.r#type() != mount::Type::Tmpfs && !m.read_only;
+    exclusivity_reason(service).is_none()
         && !has_host_ports(service)
         && !service.is_job()
-        && !service.task_spec().is_some_and(|spec| mounts(spec).iter().any(writes))
+        && !service.task_spec().is_some_and(|spec| mounts(spec).iter().any(is_writable))
 }
 
 pub(crate) fn mounts(spec: &TaskSpec) -> &[Mount] {

@@ -13,22 +13,22 @@ use swarm_api::{
 };
 use swarm_raft_store::{Store, StoreError};
 
-use super::{PassCache, Plan, Scope, decide, decide_within};
+use super::{PassCache, Plan, Scope, decide, decide_in_scope};
 use crate::reconcile::job;
 
 mod allocation;
-mod balance;
 mod dependencies;
 mod global;
+mod handover;
 mod jobs;
-mod lost;
+mod orphans;
 mod placement;
 pub(crate) mod property;
+mod rebalance;
 mod replicated;
 mod restarts;
-mod running;
+mod runner;
 mod singletons;
-mod turns;
 mod updates;
 
 const SECOND: i64 = 1_000_000_000;
@@ -38,10 +38,10 @@ const MAX_PASSES: usize = 20;
 pub(crate) struct World {
     pub(crate) store: Store,
     pub(crate) now: i64,
-    made: u64,
+    task_count: u64,
 }
 
-pub(crate) fn named(name: &str) -> Option<Annotations> {
+pub(crate) fn annotations(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), labels: BTreeMap::new() })
 }
 
@@ -52,11 +52,11 @@ pub(crate) fn seconds(seconds: i64) -> Option<prost_types::Duration> {
 impl World {
     /// A cluster with its ingress network and these nodes, all ready.
     pub(crate) fn new(nodes: &[&str]) -> World {
-        let world = World { store: Store::standalone(), now: 1000 * SECOND, made: 0 };
+        let world = World { store: Store::standalone(), now: 1000 * SECOND, task_count: 0 };
         world.create(Cluster {
             id: "cluster".into(),
             spec: Some(ClusterSpec {
-                annotations: named("default"),
+                annotations: annotations("default"),
                 task_history_limit: 5,
                 ..Default::default()
             }),
@@ -88,7 +88,7 @@ impl World {
     pub(crate) fn node(&self, id: &str) {
         self.create(Node {
             id: id.into(),
-            spec: Some(NodeSpec { annotations: named(id), ..Default::default() }),
+            spec: Some(NodeSpec { annotations: annotations(id), ..Default::default() }),
             description: Some(NodeDescription { hostname: id.into(), ..Default::default() }),
             status: Some(NodeStatus { state: NodeState::NodeReady.into(), ..Default::default() }),
             ..Default::default()
@@ -116,8 +116,11 @@ impl World {
     }
 
     pub(crate) fn network(&self, id: &str, change: impl Fn(&mut NetworkSpec)) {
-        let mut spec =
-            NetworkSpec { annotations: named(id), driver: "overlay".into(), ..Default::default() };
+        let mut spec = NetworkSpec {
+            annotations: annotations(id),
+            driver: "overlay".into(),
+            ..Default::default()
+        };
         change(&mut spec);
         self.create(Network { id: id.into(), spec: Some(spec), ..Default::default() });
     }
@@ -126,7 +129,7 @@ impl World {
     pub(crate) fn service(&self, name: &str, replicas: u64, change: impl Fn(&mut ServiceSpec)) {
         let container = Some(ContainerSpec { image: "app:1".into(), ..Default::default() });
         let mut spec = ServiceSpec {
-            annotations: named(name),
+            annotations: annotations(name),
             task: Some(TaskSpec { container, ..Default::default() }),
             mode: Some(service_spec::Mode::Replicated(ReplicatedMode { replicas })),
             ..Default::default()
@@ -135,7 +138,7 @@ impl World {
         let mut service =
             Service { id: name.into(), spec: Some(spec), spec_version: 1, ..Default::default() };
         if service.is_job() && service.schedule().is_none() {
-            job::begin(&mut service, self.now, "");
+            job::start_run(&mut service, self.now, "");
         }
         self.create(service);
     }
@@ -143,13 +146,13 @@ impl World {
     /// As `control` updates a service: the former spec is kept, and a new template gets a new version.
     pub(crate) fn update(&self, name: &str, change: impl Fn(&mut ServiceSpec)) {
         self.edit::<Service>(name, |s| {
-            let before = s.spec.clone().unwrap();
+            let previous = s.spec.clone().unwrap();
             change(s.spec.as_mut().unwrap());
-            if s.spec.as_ref().unwrap().task != before.task {
+            if s.spec.as_ref().unwrap().task != previous.task {
                 s.previous_spec_version = s.spec_version;
                 s.spec_version += 1;
             }
-            s.previous_spec = Some(before);
+            s.previous_spec = Some(previous);
             s.update_status = None;
         });
     }
@@ -160,24 +163,24 @@ impl World {
 
     /// One pass, written.
     pub(crate) fn pass(&mut self) -> Plan {
-        let (now, made) = (self.now, &mut self.made);
-        let decided = self.store.transact(now, |tx| {
+        let (now, task_count) = (self.now, &mut self.task_count);
+        let result = self.store.transact(now, |tx| {
             let mut ids = || {
-                *made += 1;
-                format!("t{made:04}")
+                *task_count += 1;
+                format!("t{task_count:04}")
             };
-            let cache = PassCache::of(tx.view());
-            let plan = decide_within(&cache, now, &mut ids, &Scope::everything());
-            let kept = *cache.cluster() == *PassCache::of(tx.view()).cluster();
-            assert!(kept, "passes leave the picture that they work in as it was");
+            let cache = PassCache::new(tx.view());
+            let plan = decide_in_scope(&cache, now, &mut ids, &Scope::full());
+            let unchanged = *cache.cluster() == *PassCache::new(tx.view()).cluster();
+            assert!(unchanged, "passes leave the picture that they work in as it was");
             plan.clone().apply(tx)?;
             Ok::<_, StoreError>(plan)
         });
-        block_on(decided).unwrap()
+        block_on(result).unwrap()
     }
 
     /// Passes until nothing more is to be written; returns the last, empty plan.
-    pub(crate) fn rest(&mut self) -> Plan {
+    pub(crate) fn run_passes(&mut self) -> Plan {
         for _ in 0..MAX_PASSES {
             let plan = self.pass();
             if plan.is_empty() {
@@ -235,13 +238,13 @@ impl World {
     }
 
     /// All agents that can be heard do what is desired, save that images with `bad` in their name fail.
-    pub(crate) fn act(&self) {
+    pub(crate) fn run_agents(&self) {
         let view = self.store.view();
         for task in view.all::<Task>() {
             let node = view.get::<Node>(&task.node_id);
-            let heard = node.is_some_and(|n| n.status.unwrap_state() != NodeState::NodeDown);
-            let held = (TaskState::Assigned..=TaskState::Running).contains(&task.state());
-            if !heard || !held {
+            let reachable = node.is_some_and(|n| n.status.unwrap_state() != NodeState::NodeDown);
+            let assigned = (TaskState::Assigned..=TaskState::Running).contains(&task.state());
+            if !reachable || !assigned {
                 continue;
             }
             let image = &task.spec.as_ref().unwrap().container.as_ref().unwrap().image;
@@ -260,11 +263,11 @@ impl World {
     }
 
     /// Passes and actions until both have nothing to do; time stands still.
-    pub(crate) fn live_on(&mut self) -> Plan {
+    pub(crate) fn converge(&mut self) -> Plan {
         for _ in 0..MAX_PASSES {
             let version = self.store.view().version();
-            let plan = self.rest();
-            self.act();
+            let plan = self.run_passes();
+            self.run_agents();
             if self.store.view().version() == version {
                 return plan;
             }
@@ -273,17 +276,17 @@ impl World {
     }
 
     /// Lets time pass from one due moment to the next, for at most `seconds`.
-    pub(crate) fn wait(&mut self, seconds: i64) {
+    pub(crate) fn advance(&mut self, seconds: i64) {
         let end = self.now + seconds * SECOND;
         loop {
-            let plan = self.live_on();
+            let plan = self.converge();
             match plan.wake_at() {
-                Some(at) if at <= end => self.now = at.max(self.now + 1),
+                Some(time) if time <= end => self.now = time.max(self.now + 1),
                 _ => break,
             }
         }
         self.now = end;
-        self.live_on();
+        self.converge();
     }
 }
 
@@ -328,10 +331,10 @@ pub(crate) fn as_global(spec: &mut ServiceSpec) {
     spec.mode = Some(service_spec::Mode::Global(GlobalMode {}));
 }
 
-pub(crate) fn restarting(spec: &mut ServiceSpec, policy: RestartPolicy) {
+pub(crate) fn set_restart_policy(spec: &mut ServiceSpec, policy: RestartPolicy) {
     template(spec).restart = Some(policy);
 }
 
-pub(crate) fn updating(spec: &mut ServiceSpec, config: UpdateConfig) {
+pub(crate) fn set_update_config(spec: &mut ServiceSpec, config: UpdateConfig) {
     spec.update = Some(config);
 }

@@ -20,11 +20,11 @@ impl NodeAddresses {
         request: &RequestedAddresses,
         interfaces: &[Interface],
     ) -> Result<Self, AddressError> {
-        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let listen = address::parse(&request.listen, interfaces)?;
         let advertise =
-            address::advertised(given(&request.advertise).as_deref(), listen, interfaces)?;
-        let data_path = match given(&request.data_path) {
+            address::advertised(non_empty(&request.advertise).as_deref(), listen, interfaces)?;
+        let data_path = match non_empty(&request.data_path) {
             Some(text) => address::parse(&text, interfaces)?.ip(),
             None => advertise.ip(),
         };
@@ -37,11 +37,11 @@ impl NodeAddresses {
         flags: &RequestedAddresses,
         interfaces: &[Interface],
     ) -> Result<Self, AddressError> {
-        let request = newest_request(saved, flags);
-        Self::resolve(&keep_found_address(request, saved, interfaces), interfaces)
+        let request = effective_request(saved, flags);
+        Self::resolve(&pin_detected_address(request, saved, interfaces), interfaces)
     }
 
-    pub fn are_in(&self, settings: &Settings) -> bool {
+    pub fn matches(&self, settings: &Settings) -> bool {
         let Settings { listen_addr, advertise_addr, data_path_addr, .. } = settings;
         self.listen.to_string() == *listen_addr
             && self.advertise.to_string() == *advertise_addr
@@ -50,11 +50,11 @@ impl NodeAddresses {
 
     /// Writes them into `settings`, also where this node is in its own list of managers.
     pub fn write_to(&self, settings: &mut Settings) {
-        let before = std::mem::replace(&mut settings.advertise_addr, self.advertise.to_string());
+        let previous = std::mem::replace(&mut settings.advertise_addr, self.advertise.to_string());
         settings.listen_addr = self.listen.to_string();
         settings.data_path_addr = self.data_path.to_string();
         for manager in &mut settings.managers {
-            if *manager == before {
+            if *manager == previous {
                 manager.clone_from(&settings.advertise_addr);
             }
         }
@@ -65,7 +65,7 @@ impl NodeAddresses {
 /// address that was found without being asked for stays as long as the host has it. If no address is found, all stay.
 pub fn refresh(saved: &Settings, flags: &RequestedAddresses, interfaces: &[Interface]) -> Settings {
     let mut settings = saved.clone();
-    settings.asked = newest_request(saved, flags);
+    settings.requested = effective_request(saved, flags);
     settings.flags.clone_from(flags);
     match NodeAddresses::current(saved, flags, interfaces) {
         Ok(addresses) => addresses.write_to(&mut settings),
@@ -79,33 +79,37 @@ pub fn refresh(saved: &Settings, flags: &RequestedAddresses, interfaces: &[Inter
     settings
 }
 
-fn newest_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedAddresses {
-    let newest = |flag: &str, flag_before: &str, asked: &str| {
+fn effective_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedAddresses {
+    let choose = |flag: &str, previous_flag: &str, requested: &str| {
         // A flag that is not given any more takes nothing back.
-        if flag.is_empty() || flag == flag_before { asked.to_owned() } else { flag.to_owned() }
+        if flag.is_empty() || flag == previous_flag {
+            requested.to_owned()
+        } else {
+            flag.to_owned()
+        }
     };
-    let Settings { asked, flags: before, .. } = saved;
+    let Settings { requested, flags: previous, .. } = saved;
     RequestedAddresses {
-        listen: newest(&flags.listen, &before.listen, &asked.listen),
-        advertise: newest(&flags.advertise, &before.advertise, &asked.advertise),
-        data_path: newest(&flags.data_path, &before.data_path, &asked.data_path),
+        listen: choose(&flags.listen, &previous.listen, &requested.listen),
+        advertise: choose(&flags.advertise, &previous.advertise, &requested.advertise),
+        data_path: choose(&flags.data_path, &previous.data_path, &requested.data_path),
     }
 }
 
 /// Asks for the address that was found last, if nobody asks for another and the host still has it: an address that was just
 /// added to the host must not make the node move.
-fn keep_found_address(
+fn pin_detected_address(
     mut request: RequestedAddresses,
     saved: &Settings,
     interfaces: &[Interface],
 ) -> RequestedAddresses {
     let last = saved.advertise_addr.parse::<SocketAddr>().ok();
     let present = last.filter(|last| interfaces.iter().any(|(_, ip)| *ip == last.ip()));
-    let listens_anywhere = address::parse(&request.listen, interfaces)
+    let is_wildcard = address::parse(&request.listen, interfaces)
         .is_ok_and(|listen| listen.ip().is_unspecified());
     if let Some(last) = present
         && request.advertise.is_empty()
-        && listens_anywhere
+        && is_wildcard
     {
         request.advertise = last.ip().to_string();
     }
@@ -126,14 +130,14 @@ mod tests {
         RequestedAddresses { listen, advertise, data_path: String::new() }
     }
 
-    fn saved(asked: RequestedAddresses, flags: RequestedAddresses) -> Settings {
+    fn saved(requested: RequestedAddresses, flags: RequestedAddresses) -> Settings {
         Settings {
             listen_addr: "0.0.0.0:2377".into(),
             advertise_addr: "192.0.2.1:2377".into(),
             data_path_addr: "192.0.2.1".into(),
             data_path_port: 4789,
             managers: vec!["192.0.2.1:2377".into(), "192.0.2.9:2377".into()],
-            asked,
+            requested,
             flags,
         }
     }
@@ -141,42 +145,42 @@ mod tests {
     const ANY: &str = "0.0.0.0:2377";
 
     #[test]
-    fn a_host_with_another_address_is_found_there_and_in_its_own_list_of_managers() {
+    fn address_change_updates_settings_and_manager_list() {
         let saved = saved(request(ANY, ""), request(ANY, ""));
-        let now = refresh(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
-        assert_eq!(now.advertise_addr, "192.0.2.7:2377");
-        assert_eq!(now.data_path_addr, "192.0.2.7");
-        assert_eq!(now.managers, ["192.0.2.7:2377", "192.0.2.9:2377"]);
+        let updated = refresh(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
+        assert_eq!(updated.advertise_addr, "192.0.2.7:2377");
+        assert_eq!(updated.data_path_addr, "192.0.2.7");
+        assert_eq!(updated.managers, ["192.0.2.7:2377", "192.0.2.9:2377"]);
     }
 
     #[test]
-    fn an_address_that_is_still_there_stays_and_one_that_is_not_to_be_found_too() {
+    fn keeps_address_if_still_present_or_unresolvable() {
         let saved = saved(request(ANY, ""), request(ANY, ""));
         for addresses in [&["198.51.100.1", "192.0.2.1"][..], &[], &["192.0.2.7", "192.0.2.8"]] {
-            let now = refresh(&saved, &request(ANY, ""), &host(addresses));
-            assert_eq!(now, saved, "{addresses:?}");
+            let updated = refresh(&saved, &request(ANY, ""), &host(addresses));
+            assert_eq!(updated, saved, "{addresses:?}");
         }
     }
 
     #[test]
-    fn an_interface_stands_for_the_address_that_it_has_now() {
+    fn interface_resolves_to_current_address() {
         let saved = saved(request(ANY, "eth0"), request(ANY, ""));
-        let now = refresh(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
-        assert_eq!(now.advertise_addr, "192.0.2.7:2377");
+        let updated = refresh(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
+        assert_eq!(updated.advertise_addr, "192.0.2.7:2377");
     }
 
     #[test]
-    fn what_init_was_told_outlives_a_command_line_that_is_the_same_and_yields_to_a_new_one() {
+    fn only_changed_flags_override_saved_request() {
         let saved = saved(request(ANY, "192.0.2.1"), request(ANY, "203.0.113.1"));
-        let here = host(&["192.0.2.7"]);
-        let same = refresh(&saved, &request(ANY, "203.0.113.1"), &here);
+        let interfaces = host(&["192.0.2.7"]);
+        let same = refresh(&saved, &request(ANY, "203.0.113.1"), &interfaces);
         assert_eq!(same.advertise_addr, "192.0.2.1:2377");
         let flags = request("192.0.2.7:99", "192.0.2.7");
-        let moved = refresh(&saved, &flags, &here);
+        let moved = refresh(&saved, &flags, &interfaces);
         assert_eq!(
             (moved.listen_addr.as_str(), moved.advertise_addr.as_str()),
             ("192.0.2.7:99", "192.0.2.7:99")
         );
-        assert_eq!(refresh(&moved, &flags, &here), moved, "and so it stays");
+        assert_eq!(refresh(&moved, &flags, &interfaces), moved, "and so it stays");
     }
 }

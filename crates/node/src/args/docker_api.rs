@@ -53,14 +53,15 @@ impl PortArg {
         if self.access == Access::ReadOnly || ip.is_loopback() {
             return Vec::new();
         }
-        let own = if ip.is_unspecified() { host.to_owned() } else { in_address(&ip.to_string()) };
-        let names = self.names.iter().map(|name| in_address(name)).chain([own]);
+        let primary =
+            if ip.is_unspecified() { host.to_owned() } else { bracket_ipv6(&ip.to_string()) };
+        let names = self.names.iter().map(|name| bracket_ipv6(name)).chain([primary]);
         names.map(|name| format!("{name}:{}", self.address.port())).collect()
     }
 }
 
 /// A name or address as it stands before a port.
-fn in_address(name: &str) -> String {
+fn bracket_ipv6(name: &str) -> String {
     if name.contains(':') { format!("[{name}]") } else { name.to_owned() }
 }
 
@@ -68,17 +69,17 @@ impl FromStr for PortArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut words = text.split(',');
-        let address = words.next().unwrap_or_default();
+        let mut options = text.split(',');
+        let address = options.next().unwrap_or_default();
         let address = address
             .parse()
             .map_err(|_| format!("want ADDRESS:PORT such as 0.0.0.0:2376, not \"{address}\""))?;
         let (mut access, mut names) = (Access::Full, Vec::new());
-        for word in words {
-            match word.split_once('=') {
-                None if word == READ_ONLY => access = Access::ReadOnly,
-                Some(("name", name)) => names.push(host_name(name)?),
-                _ => return Err(format!("want read-only or name=NAME, not \"{word}\"")),
+        for option in options {
+            match option.split_once('=') {
+                None if option == READ_ONLY => access = Access::ReadOnly,
+                Some(("name", name)) => names.push(parse_hostname(name)?),
+                _ => return Err(format!("want read-only or name=NAME, not \"{option}\"")),
             }
         }
         Ok(Self { address, access, names })
@@ -86,7 +87,7 @@ impl FromStr for PortArg {
 }
 
 /// Reads a port for browsers, which is the same but that nobody's role can be lowered there.
-pub fn page_port(text: &str) -> Result<PortArg, String> {
+pub fn parse_ui_addr(text: &str) -> Result<PortArg, String> {
     let port: PortArg = text.parse()?;
     match port.access {
         Access::Full => Ok(port),
@@ -96,9 +97,9 @@ pub fn page_port(text: &str) -> Result<PortArg, String> {
     }
 }
 
-fn host_name(text: &str) -> Result<String, String> {
+fn parse_hostname(text: &str) -> Result<String, String> {
     if text.parse::<IpAddr>().is_err() {
-        name::hostname(text).map_err(|error| error.to_string())?;
+        name::validate_hostname(text).map_err(|error| error.to_string())?;
     }
     Ok(text.to_owned())
 }
@@ -108,29 +109,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_of_docker_s_api_may_be_read_only() {
+    fn parses_socket_with_read_only_option() {
         let arg = |text: &str| text.parse::<SocketArg>();
         let (path, access) = ("/run/docker.sock".into(), Access::ReadOnly);
         assert_eq!(arg("/run/docker.sock,read-only"), Ok(SocketArg { path, access }));
         assert_eq!(arg("/x").unwrap().access, Access::Full);
-        for bad in ["", "x.sock", "/x,ro", "/x,"] {
-            assert!(arg(bad).is_err(), "{bad}");
+        for invalid in ["", "x.sock", "/x,ro", "/x,"] {
+            assert!(arg(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_port_of_docker_s_api_may_be_read_only_and_have_names() {
+    fn parses_port_with_read_only_and_names() {
         let arg = |text: &str| text.parse::<PortArg>();
         let port = arg("[::]:2376,name=swarm.example.com,read-only,name=203.0.113.7").unwrap();
         assert_eq!(port.access, Access::ReadOnly);
         assert_eq!(port.names, ["swarm.example.com", "203.0.113.7"]);
         assert_eq!(arg("0.0.0.0:2376").unwrap().access, Access::Full);
-        let reached = |text: &str| arg(text).unwrap().addresses("10.0.0.7");
-        assert_eq!(reached("0.0.0.0:2376,name=a.example"), ["a.example:2376", "10.0.0.7:2376"]);
-        assert_eq!(reached("[2001:db8::1]:99"), ["[2001:db8::1]:99"]);
-        assert!(reached("127.0.0.1:1").is_empty() && reached("0.0.0.0:1,read-only").is_empty());
-        for bad in ["", ":1", "0.0.0.0", "0.0.0.0:1,ro", "0.0.0.0:1,name=", "0.0.0.0:1,name=*.x"] {
-            assert!(arg(bad).is_err(), "{bad}");
+        let addresses = |text: &str| arg(text).unwrap().addresses("10.0.0.7");
+        assert_eq!(addresses("0.0.0.0:2376,name=a.example"), ["a.example:2376", "10.0.0.7:2376"]);
+        assert_eq!(addresses("[2001:db8::1]:99"), ["[2001:db8::1]:99"]);
+        assert!(addresses("127.0.0.1:1").is_empty() && addresses("0.0.0.0:1,read-only").is_empty());
+        for invalid in
+            ["", ":1", "0.0.0.0", "0.0.0.0:1,ro", "0.0.0.0:1,name=", "0.0.0.0:1,name=*.x"]
+        {
+            assert!(arg(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -16,103 +16,107 @@ use super::port::find;
 use crate::address::interfaces;
 
 /// Time between two looks at the host's names: timers stand still while it sleeps.
-const LOOK: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// After a failed attempt the next one waits.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// A manager answers within this time.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// By which clients on the host itself reach it, or through a tunnel.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// What a certificate was issued for: with anything else, another one is due.
 #[derive(Debug, PartialEq)]
-struct Occasion {
+struct CertificateInputs {
     names: Vec<String>,
     /// Digest of the root that signs.
     issuer: String,
 }
 
 /// Keeps the certificate.
-pub struct CertificateKeeper {
+pub struct CertificateRenewer {
     /// What the command line adds to the names of the host.
     pub names: Vec<String>,
     pub session: watch::Receiver<SessionState>,
     pub tls: watch::Sender<Option<ApiTls>>,
 }
 
-impl CertificateKeeper {
+impl CertificateRenewer {
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let (mut held, mut said) = (None, String::new());
+        let (mut issued_for, mut last_error) = (None, String::new());
         loop {
             let session = self.session.borrow_and_update().clone();
-            let pause = match self.look(&session, &mut held).await {
+            let delay = match self.renew_if_needed(&session, &mut issued_for).await {
                 Ok(()) => {
-                    said.clear();
-                    LOOK
+                    last_error.clear();
+                    CHECK_INTERVAL
                 }
                 Err(error) => {
-                    if error != said {
+                    if error != last_error {
                         tracing::warn!(error, "no certificate for the ports of clients");
-                        said = error;
+                        last_error = error;
                     }
-                    RETRY
+                    RETRY_DELAY
                 }
             };
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(delay) => {}
                 Ok(()) = self.session.changed() => {}
             }
         }
     }
 
     /// Gets a certificate if one is due.
-    async fn look(
+    async fn renew_if_needed(
         &self,
         session: &SessionState,
-        held: &mut Option<Occasion>,
+        issued_for: &mut Option<CertificateInputs>,
     ) -> Result<(), String> {
         let Some(message) = &session.message else {
             // The node has left its cluster, or has never been in one.
-            *held = None;
+            *issued_for = None;
             self.tls.send_replace(None);
             return Ok(());
         };
-        let occasion = Occasion { names: self.names_of(message), issuer: message.issuer.clone() };
+        let inputs = CertificateInputs {
+            names: self.subject_names(message),
+            issuer: message.issuer.clone(),
+        };
         let renew_at = self.tls.borrow().as_ref().map(|tls| tls.renew_at);
         let is_fresh = renew_at.is_some_and(|at| SystemTime::now() < at);
-        if is_fresh && held.as_ref() == Some(&occasion) {
+        if is_fresh && issued_for.as_ref() == Some(&inputs) {
             return Ok(());
         }
         // Without a manager, what there is goes on.
         let Some(connection) = &session.connection else { return Ok(()) };
         let (key, csr_der) = new_csr().map_err(|error| error.to_string())?;
-        let request = IssueApiCertificateRequest { csr_der, names: occasion.names.clone() };
+        let request = IssueApiCertificateRequest { csr_der, names: inputs.names.clone() };
         let mut client = NodeCaClient::new(connection.channel.clone());
-        let answer = timeout(ANSWER_WITHIN, client.issue_api_certificate(request)).await;
-        let answer = answer.map_err(|_| "no manager has answered in time".to_owned())?;
-        let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
-        let known = self.session.clone();
-        let find = move |digest: &str| find(&known.borrow(), digest);
-        let tls = ApiTls::new(&answer.certificate_pem, &key, Arc::new(find));
+        let response = timeout(REQUEST_TIMEOUT, client.issue_api_certificate(request)).await;
+        let response = response.map_err(|_| "no manager has answered in time".to_owned())?;
+        let response = response.map_err(|status| status.message().to_owned())?.into_inner();
+        let state = self.session.clone();
+        let find = move |digest: &str| find(&state.borrow(), digest);
+        let tls = ApiTls::new(&response.certificate_pem, &key, Arc::new(find));
         self.tls.send_replace(Some(tls.map_err(|error| error.to_string())?));
-        let missing = self.names.iter().filter(|name| !answer.names.contains(name));
+        let missing = self.names.iter().filter(|name| !response.names.contains(name));
         for name in missing {
             tracing::warn!(
                 name,
                 "clients cannot use this name for Docker's API: a worker has its own ones only"
             );
         }
-        *held = Some(occasion);
+        *issued_for = Some(inputs);
         Ok(())
     }
 
-    fn names_of(&self, message: &SessionMessage) -> Vec<String> {
-        let own = message.node.iter().map(|node| node.hostname().to_owned());
+    fn subject_names(&self, message: &SessionMessage) -> Vec<String> {
+        let hostname = message.node.iter().map(|node| node.hostname().to_owned());
         let addresses = interfaces().into_iter().map(|(_, address)| address.to_string());
-        let first = own.chain(LOOPBACK.map(str::to_owned)).chain(self.names.iter().cloned());
+        let preferred =
+            hostname.chain(LOOPBACK.map(str::to_owned)).chain(self.names.iter().cloned());
         let mut names: Vec<String> = Vec::new();
-        for name in first.chain(addresses) {
+        for name in preferred.chain(addresses) {
             if !names.contains(&name) {
                 names.push(name);
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_api::DockerSocket;
 use swarm_budget::{Budgets, ConnectionLimit, Permit, Tier};
-use swarm_docker_api::{Access, Entrance, Guest, Socket, TOO_MANY_CONNECTIONS};
+use swarm_docker_api::{Access, ClientConn, Listener, Socket, TOO_MANY_CONNECTIONS};
 use swarm_engine::Engine;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::UnixStream;
@@ -20,7 +20,7 @@ use crate::server::peer;
 
 /// Connections at the same time: with the reserve, fewer than the server takes, so that newcomers always get to where an idle
 /// connection makes room for them.
-const CONNECTIONS_MAX: usize = 2048;
+const MAX_CONNECTIONS: usize = 2048;
 /// As many of them may be one container's, or the host's: more than tools hold that listen and wait.
 const CONNECTIONS_PER_PEER: usize = 1024;
 /// Connections of a read-only caller above its request limit, so that it gets an error for a request before it loses connections.
@@ -29,11 +29,12 @@ const EXTRA_CONNECTIONS: usize = 32;
 const PEER_LOOKUPS: usize = 4;
 /// Connections for the host's root when there is no other place left. Each newcomer there gets one, and the oldest one ends if it
 /// must: commands are short, and who listens for ever can do so again.
-const RESERVE: usize = 64;
+const RESERVED_CONNECTIONS: usize = 64;
 /// Who is to be refused asks by then.
-const REQUEST_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// What a container hears that may not use the API.
-const REFUSAL: &[u8] = b"HTTP/1.0 403 Forbidden\r\nContent-Type: application/json\r\n\r\n\
+const FORBIDDEN_RESPONSE: &[u8] =
+    b"HTTP/1.0 403 Forbidden\r\nContent-Type: application/json\r\n\r\n\
 {\"message\":\"this service may not use Docker's API: see --docker-socket\"}\n";
 
 /// A socket whose clients may be in containers.
@@ -49,24 +50,25 @@ pub struct HostSocket {
 
 impl HostSocket {
     pub fn new(socket: Socket, engine: Engine, budgets: &Budgets) -> Self {
-        let connections = budgets.connection_limit("socket", CONNECTIONS_MAX, CONNECTIONS_PER_PEER);
-        let reserve = budgets.connection_limit("socket", RESERVE, RESERVE);
+        let connections = budgets.connection_limit("socket", MAX_CONNECTIONS, CONNECTIONS_PER_PEER);
+        let reserve =
+            budgets.connection_limit("socket", RESERVED_CONNECTIONS, RESERVED_CONNECTIONS);
         let lookups = Semaphore::new(PEER_LOOKUPS);
         Self { socket, engine, connections, reserve, lookups, budgets: budgets.clone() }
     }
 }
 
-impl Entrance for HostSocket {
-    type Newcomer = UnixStream;
+impl Listener for HostSocket {
+    type Incoming = UnixStream;
     type Stream = HostConnection;
 
     async fn accept(&self) -> io::Result<UnixStream> {
         self.socket.accept().await
     }
 
-    async fn admit(&self, mut newcomer: UnixStream) -> Option<Guest<HostConnection>> {
+    async fn admit(&self, mut incoming: UnixStream) -> Option<ClientConn<HostConnection>> {
         let lookup = self.lookups.acquire().await;
-        let peer = peer::of(&self.engine, &newcomer).await;
+        let peer = peer::identify(&self.engine, &incoming).await;
         drop(lookup);
         let access = match peer.access {
             DockerSocket::Full | DockerSocket::Default => self.socket.access,
@@ -80,38 +82,38 @@ impl Entrance for HostSocket {
         };
         let is_root = peer.container.is_none()
             && access == Access::Full
-            && newcomer.peer_cred().is_ok_and(|it| it.uid() == 0);
+            && incoming.peer_cred().is_ok_and(|cred| cred.uid() == 0);
         let key = peer.container.clone().unwrap_or_default();
         let permit = self.connections.acquire_up_to(key, max);
-        let permit = permit.or_else(|| is_root.then(|| self.reserve.seize(String::new())));
+        let permit = permit.or_else(|| is_root.then(|| self.reserve.force_acquire(String::new())));
         let Some(permit) = permit else {
             // Without a permit there is no waiting for the request; the response fits in the socket's buffer.
-            let _ = newcomer.write_all(TOO_MANY_CONNECTIONS).await;
+            let _ = incoming.write_all(TOO_MANY_CONNECTIONS).await;
             return None;
         };
         if peer.access == DockerSocket::Off {
-            permit.activity.evicted.run_until_cancelled(refuse(newcomer)).await;
+            permit.activity.evicted.run_until_cancelled(deny(incoming)).await;
             return None;
         }
         let account = Some(self.budgets.account(peer.caller(tier)));
         let is_busy = permit.activity.busy();
         let until = permit.activity.evicted.clone();
         let evicted = Box::pin(permit.activity.evicted.clone().cancelled_owned());
-        let stream = HostConnection { stream: newcomer, evicted, permit, has_responded: false };
-        Some(Guest { stream, access, user: None, account, is_busy, until })
+        let stream = HostConnection { stream: incoming, evicted, permit, has_responded: false };
+        Some(ClientConn { stream, access, user: None, account, is_busy, evicted: until })
     }
 
-    fn handle(connection: &HostConnection) -> Option<UnixStream> {
-        Socket::handle(&connection.stream)
+    fn dup_socket(connection: &HostConnection) -> Option<UnixStream> {
+        Socket::dup_socket(&connection.stream)
     }
 }
 
 /// Answers the first request. Before it, most clients would not listen.
-async fn refuse(mut client: UnixStream) {
+async fn deny(mut client: UnixStream) {
     let mut request = [0; 4096];
-    if let Ok(Ok(_)) = timeout(REQUEST_WITHIN, client.read(&mut request)).await {
+    if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, client.read(&mut request)).await {
         // Whoever does not read it has gone.
-        let _ = client.write_all(REFUSAL).await;
+        let _ = client.write_all(FORBIDDEN_RESPONSE).await;
     }
 }
 

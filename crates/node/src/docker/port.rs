@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime};
 
 use swarm_agent::session_state::SessionState;
-use swarm_api::time::nanos_of;
+use swarm_api::time::unix_nanos;
 use swarm_api::{ApiClient, time};
 use swarm_budget::{Budgets, Caller, ConnectionLimit, Tier, origin};
-use swarm_ca::{ApiTls, CaError, ClientConnection, see_off};
-use swarm_docker_api::{Access, Entrance, Guest, TOO_MANY_CONNECTIONS, User};
+use swarm_ca::{ApiTls, CaError, ClientConnection, close_gracefully};
+use swarm_docker_api::{Access, ClientConn, Listener, TOO_MANY_CONNECTIONS, User};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -18,23 +18,23 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::server::Connected;
 
 use crate::server::callers;
-use crate::server::clients::Accepted;
+use crate::server::clients::AcceptedConnection;
 
 /// Clients that have yet to prove who they are: few enough that they leave places for others.
-const HANDSHAKES_MAX: usize = 512;
+const MAX_HANDSHAKES: usize = 512;
 /// As many of them may come from one address, so that it cannot keep the others out.
 const HANDSHAKES_PER_ADDRESS: usize = 64;
 /// Connections of clients that have. With the others, they are fewer than the server takes, so that newcomers always get to where
 /// an idle connection makes room for them.
-const CONNECTIONS_MAX: usize = 448;
+const MAX_CONNECTIONS: usize = 448;
 /// As many of them may be one client's: many programs may share its certificate.
 const CONNECTIONS_PER_CLIENT: usize = 128;
 /// A client proves who it is within this time.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a connection with TLS: a record of its handshake (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
 /// What clients without TLS are told, which Docker's show to their users.
-const PLAIN: &[u8] =
+const PLAINTEXT_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// The client whose certificate has this digest, by the managers' last word.
@@ -53,7 +53,7 @@ pub struct Port {
     /// By the digests of clients' certificates.
     connections: ConnectionLimit<String>,
     /// Takes those of `swarmctl`.
-    calls: mpsc::Sender<Accepted>,
+    calls: mpsc::Sender<AcceptedConnection>,
     budgets: Budgets,
 }
 
@@ -64,13 +64,13 @@ impl Port {
         access: Access,
         tls: watch::Receiver<Option<ApiTls>>,
         session: watch::Receiver<SessionState>,
-        calls: mpsc::Sender<Accepted>,
+        calls: mpsc::Sender<AcceptedConnection>,
         budgets: &Budgets,
     ) -> Self {
         let handshakes =
-            budgets.connection_limit("handshake", HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS);
+            budgets.connection_limit("handshake", MAX_HANDSHAKES, HANDSHAKES_PER_ADDRESS);
         let connections =
-            budgets.connection_limit("client", CONNECTIONS_MAX, CONNECTIONS_PER_CLIENT);
+            budgets.connection_limit("client", MAX_CONNECTIONS, CONNECTIONS_PER_CLIENT);
         Self {
             listener,
             access,
@@ -84,100 +84,102 @@ impl Port {
     }
 
     /// Finds out who has connected. `None` if it is `swarmctl`, which is answered elsewhere.
-    async fn greet(
+    async fn authenticate(
         &self,
         tcp: TcpStream,
         remote: SocketAddr,
-    ) -> Result<Option<Guest<ClientConnection>>, CaError> {
-        let refused = |why: &str| CaError::Handshake(why.to_owned());
+    ) -> Result<Option<ClientConn<ClientConnection>>, CaError> {
+        let rejected = |reason: &str| CaError::Handshake(reason.to_owned());
         let mut first = [0];
-        let read = tcp.peek(&mut first).await.map_err(|error| refused(&error.to_string()))?;
+        let read = tcp.peek(&mut first).await.map_err(|error| rejected(&error.to_string()))?;
         if read > 0 && first[0] != HANDSHAKE_RECORD {
-            answer_plainly(tcp).await;
-            return Err(refused("the client speaks no TLS"));
+            reject_plaintext(tcp).await;
+            return Err(rejected("the client speaks no TLS"));
         }
         let tls = self.tls.borrow().clone();
-        let tls = tls.ok_or_else(|| refused("this node has no certificate for it yet"))?;
+        let tls = tls.ok_or_else(|| rejected("this node has no certificate for it yet"))?;
         let address = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
         let handshake = address.run(async move { ClientConnection::accept(&tls, tcp).await });
-        let mut connection = handshake.await.ok_or_else(|| refused("the daemon is stopping"))??;
+        let mut connection =
+            handshake.await.ok_or_else(|| rejected("the daemon is stopping"))??;
         let client = find(&self.session.borrow(), connection.digest());
-        let client = client.ok_or_else(|| refused("the client was removed"))?;
-        let is_of_swarmctl = connection.is_of_swarmctl();
-        if is_of_swarmctl && self.access == Access::ReadOnly {
-            return Err(refused("swarmctl has no use for a read-only port"));
+        let client = client.ok_or_else(|| rejected("the client was removed"))?;
+        let is_swarmctl = connection.is_grpc();
+        if is_swarmctl && self.access == Access::ReadOnly {
+            return Err(rejected("swarmctl has no use for a read-only port"));
         }
         let Some(permit) = self.connections.acquire_share(client.digest.clone()) else {
             // Reading the request first keeps the kernel from discarding the response on close.
-            if !is_of_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
+            if !is_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
                 let _ = connection.write_all(TOO_MANY_CONNECTIONS).await;
                 let _ = connection.shutdown().await;
             }
-            return Err(refused("the client has too many connections"));
+            return Err(rejected("the client has too many connections"));
         };
-        let caller = callers::of_client(&client, self.access == Access::ReadOnly);
+        let caller = callers::client_caller(&client, self.access == Access::ReadOnly);
         let account = self.budgets.account(caller);
-        tracing::debug!(client = client.name, is_of_swarmctl, "a client has connected");
-        let (is_busy, until) = (permit.activity.busy(), permit.activity.evicted.clone());
-        if is_of_swarmctl {
+        tracing::debug!(client = client.name, is_swarmctl, "a client has connected");
+        let (is_busy, evicted) = (permit.activity.busy(), permit.activity.evicted.clone());
+        if is_swarmctl {
             // It ends its connection when it has no more questions.
-            permit.activity.note_request();
+            permit.activity.mark_busy();
         }
-        let from = connection.connect_info().remote;
-        let refusal = refusal(self.session.clone(), client.clone());
-        let stream = connection.until(async move {
+        let remote_addr = connection.connect_info().remote;
+        let revoked = wait_revoked(self.session.clone(), client.clone());
+        let stream = connection.close_on(async move {
             // The connection keeps its permit until it ends.
-            let _ = permit.activity.evicted.run_until_cancelled(refusal).await;
+            let _ = permit.activity.evicted.run_until_cancelled(revoked).await;
         });
-        if is_of_swarmctl {
+        if is_swarmctl {
             // A closed channel means that the daemon is stopping.
-            let _ = self.calls.send(Accepted { stream, account, evicted: until }).await;
+            let _ = self.calls.send(AcceptedConnection { stream, account, evicted }).await;
             return Ok(None);
         }
-        let user = Some(User { client, from });
-        Ok(Some(Guest {
+        let user = Some(User { client, remote_addr });
+        Ok(Some(ClientConn {
             stream,
             access: self.access,
             user,
             account: Some(account),
             is_busy,
-            until,
+            evicted,
         }))
     }
 }
 
 /// Waits until the client is removed, its certificate expires or the node leaves its cluster.
-async fn refusal(mut session: watch::Receiver<SessionState>, client: ApiClient) {
-    let end = client.expires_at.as_ref().map_or(0, time::to_nanos);
-    let left = u64::try_from(end.saturating_sub(nanos_of(SystemTime::now()))).unwrap_or(0);
+async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiClient) {
+    let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
+    let remaining =
+        u64::try_from(expires_at.saturating_sub(unix_nanos(SystemTime::now()))).unwrap_or(0);
     tokio::select! {
         _ = session.wait_for(|session| find(session, &client.digest).is_none()) => {}
-        () = sleep(Duration::from_nanos(left)) => {}
+        () = sleep(Duration::from_nanos(remaining)) => {}
     }
 }
 
-async fn answer_plainly(mut tcp: TcpStream) {
+async fn reject_plaintext(mut tcp: TcpStream) {
     let mut request = [0; 4096];
-    if tcp.read(&mut request).await.is_ok() && tcp.write_all(PLAIN).await.is_ok() {
-        see_off(tcp).await;
+    if tcp.read(&mut request).await.is_ok() && tcp.write_all(PLAINTEXT_RESPONSE).await.is_ok() {
+        close_gracefully(tcp).await;
     }
 }
 
-impl Entrance for Port {
-    type Newcomer = (TcpStream, SocketAddr);
+impl Listener for Port {
+    type Incoming = (TcpStream, SocketAddr);
     type Stream = ClientConnection;
 
-    async fn accept(&self) -> io::Result<Self::Newcomer> {
+    async fn accept(&self) -> io::Result<Self::Incoming> {
         self.listener.accept().await
     }
 
-    async fn admit(&self, (tcp, remote): Self::Newcomer) -> Option<Guest<ClientConnection>> {
+    async fn admit(&self, (tcp, remote): Self::Incoming) -> Option<ClientConn<ClientConnection>> {
         let permit = self.handshakes.acquire(origin(remote.ip()))?;
         // A small answer must not wait for the next one.
         let _ = tcp.set_nodelay(true);
-        let greeting = timeout(HANDSHAKE_WITHIN, self.greet(tcp, remote));
-        let greeted = permit.activity.evicted.run_until_cancelled(greeting).await?;
-        match greeted {
+        let handshake = timeout(HANDSHAKE_TIMEOUT, self.authenticate(tcp, remote));
+        let result = permit.activity.evicted.run_until_cancelled(handshake).await?;
+        match result {
             Ok(Ok(admitted)) => return admitted,
             Ok(Err(error)) => tracing::debug!(%remote, %error, "refused a client of Docker's API"),
             Err(_) => tracing::debug!(%remote, "a client of Docker's API did not say who it is"),

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::whereabouts_server::Whereabouts;
-use swarm_api::{AnnounceRequest, AnnounceResponse, ManagerPlace, NodeRole};
+use swarm_api::manager_discovery_server::ManagerDiscovery;
+use swarm_api::{AnnounceRequest, AnnounceResponse, ManagerAddress, NodeRole};
 use swarm_ca::Caller;
 use tonic::{Request, Response, Status};
 
@@ -24,22 +24,22 @@ impl AnnounceService {
         Self { managers }
     }
 
-    async fn answer(&self, caller: &Caller, addr: &str) -> Result<AnnounceResponse, Status> {
+    async fn handle(&self, caller: &Caller, addr: &str) -> Result<AnnounceResponse, Status> {
         if !addr.is_empty() {
-            self.managers.note_announcement(caller, addr).await?;
+            self.managers.record_announcement(caller, addr).await?;
         }
         let addr = match self.managers.local().await {
             Some(_) => self.managers.settings().await.advertise_addr,
             None => String::new(),
         };
-        let moved = self.managers.address_book().places().into_iter();
-        let managers = moved.map(|(node_id, addr)| ManagerPlace { node_id, addr }).collect();
-        Ok(AnnounceResponse { node_id: self.managers.own_id(), addr, managers })
+        let moved = self.managers.address_book().addresses().into_iter();
+        let managers = moved.map(|(node_id, addr)| ManagerAddress { node_id, addr }).collect();
+        Ok(AnnounceResponse { node_id: self.managers.local_id(), addr, managers })
     }
 }
 
 #[tonic::async_trait]
-impl Whereabouts for AnnounceService {
+impl ManagerDiscovery for AnnounceService {
     async fn announce(
         &self,
         request: Request<AnnounceRequest>,
@@ -52,8 +52,8 @@ impl Whereabouts for AnnounceService {
         if !addr.is_empty() && *role != NodeRole::Manager {
             return Err(Status::permission_denied("only managers say where they are"));
         }
-        let answer = tokio::time::timeout(TIMEOUT, self.answer(&caller, &addr)).await;
+        let response = tokio::time::timeout(TIMEOUT, self.handle(&caller, &addr)).await;
         let busy = |_| Status::unavailable("the manager of this node is starting");
-        Ok(Response::new(answer.map_err(busy)??))
+        Ok(Response::new(response.map_err(busy)??))
     }
 }

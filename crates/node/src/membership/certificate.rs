@@ -19,22 +19,22 @@ use tonic::{Code, Status};
 use crate::state::StateDir;
 
 /// A certificate is renewed at a random point between these parts of its life, so that not all nodes renew at once.
-const RENEW_FROM: f64 = 0.5;
-const RENEW_TO: f64 = 0.8;
+const RENEWAL_WINDOW_START: f64 = 0.5;
+const RENEWAL_WINDOW_END: f64 = 0.8;
 /// Nodes that all must renew now wait for a random part of this time first.
-const STAGGER: Duration = Duration::from_millis(500);
+const MAX_JITTER: Duration = Duration::from_millis(500);
 /// After this time without an answer, the next manager is asked.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed renewal.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The certificate's age is checked at least this often, because timers stand still while the host sleeps.
-const RENEWAL_CHECK: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a certificate was not renewed; it is tried again later.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
     #[error("no manager renewed the certificate: {0}")]
-    Refused(String),
+    Rejected(String),
     #[error(transparent)]
     Ca(#[from] CaError),
 }
@@ -44,12 +44,12 @@ pub struct CertificateRenewer {
     credentials: Credentials,
     state: StateDir,
     /// Held while the identity changes, so that a slow answer does not undo a newer one.
-    changing: Mutex<()>,
+    update_lock: Mutex<()>,
     urgent: Notify,
     /// Set when others may know the key, because it was on the disk unencrypted.
     exposed: AtomicBool,
     /// Digest of the root that must sign certificates; empty until the managers have told it.
-    wanted_issuer: watch::Sender<String>,
+    required_issuer: watch::Sender<String>,
 }
 
 impl CertificateRenewer {
@@ -57,10 +57,10 @@ impl CertificateRenewer {
         Self {
             credentials,
             state,
-            changing: Mutex::default(),
+            update_lock: Mutex::default(),
             urgent: Notify::new(),
             exposed: AtomicBool::new(false),
-            wanted_issuer: watch::Sender::new(String::new()),
+            required_issuer: watch::Sender::new(String::new()),
         }
     }
 
@@ -70,9 +70,9 @@ impl CertificateRenewer {
             let due = renewal_time(&self.credentials.identity(), rand::random());
             let wait = due.duration_since(SystemTime::now()).unwrap_or_default();
             let urgent = tokio::select! {
-                () = tokio::time::sleep(wait.min(RENEWAL_CHECK)) => false,
+                () = tokio::time::sleep(wait.min(CHECK_INTERVAL)) => false,
                 () = self.urgent.notified() => {
-                    tokio::time::sleep(STAGGER.mul_f64(rand::random())).await;
+                    tokio::time::sleep(MAX_JITTER.mul_f64(rand::random())).await;
                     // It may have been renewed for another reason meanwhile.
                     self.is_urgent()
                 }
@@ -80,10 +80,10 @@ impl CertificateRenewer {
             if !urgent && SystemTime::now() < due {
                 continue;
             }
-            let known = managers.borrow().clone();
-            if let Err(error) = self.renew(&known).await {
+            let addrs = managers.borrow().clone();
+            if let Err(error) = self.renew(&addrs).await {
                 tracing::warn!(%error, "could not renew the certificate");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 if urgent {
                     self.urgent.notify_one();
                 }
@@ -92,12 +92,12 @@ impl CertificateRenewer {
     }
 
     /// Takes over the roots that the managers trust. Renews soon if they want certificates of another root than ours.
-    pub async fn follow(&self, message: &SessionMessage) {
-        if let Err(error) = self.trust(&message.root_ca_pem).await {
+    pub async fn apply_session(&self, message: &SessionMessage) {
+        if let Err(error) = self.update_roots(&message.root_ca_pem).await {
             tracing::warn!(%error, "could not take over the trusted roots");
         }
-        self.wanted_issuer.send_replace(message.issuer.clone());
-        if self.has_another_issuer() {
+        self.required_issuer.send_replace(message.issuer.clone());
+        if self.has_outdated_issuer() {
             self.urgent.notify_one();
         }
     }
@@ -109,16 +109,16 @@ impl CertificateRenewer {
     }
 
     fn is_urgent(&self) -> bool {
-        self.exposed.load(Ordering::Relaxed) || self.has_another_issuer()
+        self.exposed.load(Ordering::Relaxed) || self.has_outdated_issuer()
     }
 
-    fn has_another_issuer(&self) -> bool {
-        let wanted = self.wanted_issuer.borrow();
-        !wanted.is_empty() && self.credentials.identity().issuer() != *wanted
+    fn has_outdated_issuer(&self) -> bool {
+        let required = self.required_issuer.borrow();
+        !required.is_empty() && self.credentials.identity().issuer() != *required
     }
 
-    async fn trust(&self, root_pem: &str) -> Result<(), CaError> {
-        let _changing = self.changing.lock().await;
+    async fn update_roots(&self, root_pem: &str) -> Result<(), CaError> {
+        let _guard = self.update_lock.lock().await;
         let identity = self.credentials.identity();
         if root_pem.is_empty() || identity.root_pem == root_pem {
             return Ok(());
@@ -132,15 +132,16 @@ impl CertificateRenewer {
 
     /// Gets a certificate for the node's present role from one of `managers`, saves it and uses it from now on.
     pub async fn renew(&self, managers: &[String]) -> Result<(), RenewError> {
-        let _changing = self.changing.lock().await;
-        let own = self.credentials.identity();
+        let _guard = self.update_lock.lock().await;
+        let current = self.credentials.identity();
         let (key, csr_der) = new_csr()?;
         let mut reason = "no manager is known".to_owned();
         for addr in managers {
-            match self.ask(&own, addr, &csr_der).await {
-                Ok(answer) => {
-                    let next = Identity::new(answer.certificate_pem, key, answer.root_ca_pem)?;
-                    let next = own.succeeded_by(next.received(SystemTime::now()))?;
+            match self.request_renewal(&current, addr, &csr_der).await {
+                Ok(response) => {
+                    let next = Identity::new(response.certificate_pem, key, response.root_ca_pem)?;
+                    let next =
+                        current.validate_renewal(next.with_received_at(SystemTime::now()))?;
                     self.state.save_identity(&next)?;
                     tracing::info!(role = ?next.role, "renewed the certificate");
                     self.credentials.replace(next);
@@ -150,41 +151,42 @@ impl CertificateRenewer {
                 Err(status) => reason = format!("{addr}: {}", status.message()),
             }
         }
-        Err(RenewError::Refused(reason))
+        Err(RenewError::Rejected(reason))
     }
 
     /// Proves the identity by the certificate, or by its key if nobody accepts the certificate any more.
-    async fn ask(
+    async fn request_renewal(
         &self,
-        own: &Identity,
+        current: &Identity,
         addr: &str,
         csr_der: &[u8],
     ) -> Result<RenewCertificateResponse, Status> {
         let now = SystemTime::now();
-        let refused = if own.is_expired(now) {
+        let cert_error = if current.is_expired(now) {
             Status::unavailable("the certificate has expired")
         } else {
             match renew_by_certificate(&self.credentials, addr, csr_der).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(status) => status,
             }
         };
         // This node's clock may be wrong: a late certificate that gets no connection may have expired for the manager.
-        let no_connection = matches!(refused.code(), Code::Unavailable | Code::Unknown);
-        let may_be_expired = no_connection && now >= renewal_time(own, 1.0);
-        if !own.is_expired(now) && !may_be_expired {
-            return Err(refused);
+        let no_connection = matches!(cert_error.code(), Code::Unavailable | Code::Unknown);
+        let may_be_expired = no_connection && now >= renewal_time(current, 1.0);
+        if !current.is_expired(now) && !may_be_expired {
+            return Err(cert_error);
         }
-        renew_by_key(own, addr, csr_der).await.map_err(|status| {
-            let both = format!("{}; {}", refused.message(), status.message());
-            Status::new(status.code(), both)
+        renew_by_key(current, addr, csr_der).await.map_err(|status| {
+            let message = format!("{}; {}", cert_error.message(), status.message());
+            Status::new(status.code(), message)
         })
     }
 }
 
 /// When `identity` is to be renewed; `share` in 0…1 says where in the allowed part of its life.
-fn renewal_time(identity: &Identity, share: f64) -> SystemTime {
-    identity.age_at(RENEW_FROM + (RENEW_TO - RENEW_FROM) * share)
+fn renewal_time(identity: &Identity, fraction: f64) -> SystemTime {
+    identity
+        .renewal_time(RENEWAL_WINDOW_START + (RENEWAL_WINDOW_END - RENEWAL_WINDOW_START) * fraction)
 }
 
 async fn renew_by_certificate(
@@ -195,30 +197,30 @@ async fn renew_by_certificate(
     let channel = credentials.channel(addr).map_err(|e| Status::internal(e.to_string()))?;
     let request = RenewCertificateRequest { csr_der: csr_der.to_vec() };
     let mut client = NodeCaClient::new(channel);
-    let answer = tokio::time::timeout(RENEW_TIMEOUT, client.renew_certificate(request)).await;
-    Ok(answer.map_err(|_| no_answer())??.into_inner())
+    let response = tokio::time::timeout(RENEW_TIMEOUT, client.renew_certificate(request)).await;
+    Ok(response.map_err(|_| timeout_error())??.into_inner())
 }
 
 async fn renew_by_key(
-    own: &Identity,
+    current: &Identity,
     addr: &str,
     csr_der: &[u8],
 ) -> Result<RenewCertificateResponse, Status> {
-    let broken = |e: CaError| Status::internal(e.to_string());
+    let internal = |e: CaError| Status::internal(e.to_string());
     let request = RecoverCertificateRequest {
         csr_der: csr_der.to_vec(),
-        certificate_pem: own.certificate_pem.clone(),
-        signature: prove_recovery(own, csr_der).map_err(broken)?,
+        certificate_pem: current.certificate_pem.clone(),
+        signature: prove_recovery(current, csr_der).map_err(internal)?,
     };
-    let mut client = NodeRecoveryClient::new(recovery_channel(addr, own).map_err(broken)?);
-    let answer = tokio::time::timeout(RENEW_TIMEOUT, client.recover_certificate(request)).await;
-    let mut answer = answer.map_err(|_| no_answer())??.into_inner();
+    let mut client = NodeRecoveryClient::new(recovery_channel(addr, current).map_err(internal)?);
+    let response = tokio::time::timeout(RENEW_TIMEOUT, client.recover_certificate(request)).await;
+    let mut response = response.map_err(|_| timeout_error())??.into_inner();
     // This connection proves only the manager's signature. New roots are learned later, over a connection with full checks.
-    answer.root_ca_pem.clone_from(&own.root_pem);
-    Ok(answer)
+    response.root_ca_pem.clone_from(&current.root_pem);
+    Ok(response)
 }
 
-fn no_answer() -> Status {
+fn timeout_error() -> Status {
     Status::unavailable(format!("no answer within {RENEW_TIMEOUT:?}"))
 }
 

@@ -2,47 +2,47 @@
 //! and images stay, as do the containers and networks of the host's own users.
 
 use anyhow::Result;
-use swarm_dns::supervisor::end_names;
+use swarm_dns::supervisor::stop_server;
 use swarm_overlay_net::{NODE_PREFIX, NodeNet};
 
-use crate::host::{Host, NAMES_OF_TASKS};
+use crate::host::{Host, TASK_DNS_DIR};
 use crate::network;
 
 /// Removes everything, after the membership has stopped. A step that fails does not keep the others from being taken; the
 /// error tells of all that failed.
 pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
-    host.guests.dismiss().await;
+    host.attachments.detach_all().await;
     let failures = swarm_agent::remove_containers(&host.engine).await;
     let mut failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
-    let mut note = |what: &str, error: &dyn std::fmt::Display| {
-        failures.push(format!("{what}: {error}"));
+    let mut record = |context: &str, error: &dyn std::fmt::Display| {
+        failures.push(format!("{context}: {error}"));
     };
-    let of_cluster = |id: &String| !id.starts_with(NODE_PREFIX);
-    if let Err(error) = end_names(&host.args.run_dir.join(NAMES_OF_TASKS)).await {
-        note("end the resolver of the containers", &error);
+    let is_cluster_owned = |id: &String| !id.starts_with(NODE_PREFIX);
+    if let Err(error) = stop_server(&host.args.run_dir.join(TASK_DNS_DIR)).await {
+        record("end the resolver of the containers", &error);
     }
-    for sandbox in net.sandboxes().await.into_iter().filter(of_cluster) {
+    for sandbox in net.sandboxes().await.into_iter().filter(is_cluster_owned) {
         if let Err(error) = net.delete_sandbox(&sandbox).await {
-            note("remove a sandbox", &error);
+            record("remove a sandbox", &error);
         }
     }
     if let Err(error) = net.set_ingress(Vec::new()).await {
-        note("withdraw published ports", &error);
+        record("withdraw published ports", &error);
     }
-    for network in net.list().await.into_iter().filter(of_cluster) {
+    for network in net.list().await.into_iter().filter(is_cluster_owned) {
         if let Err(error) = net.remove(&network).await {
-            note("remove a network", &error);
+            record("remove a network", &error);
         }
     }
-    if let Err(error) = net.forget_keys().await {
-        note("forget the keys of encrypted networks", &error);
+    if let Err(error) = net.delete_keys().await {
+        record("forget the keys of encrypted networks", &error);
     }
     net.wait_deleted().await;
-    if let Err(error) = network::leave_data_path(net).await {
-        note("leave the data path", &error);
+    if let Err(error) = network::reset_data_path(net).await {
+        record("leave the data path", &error);
     }
     if let Err(error) = host.state.wipe() {
-        note("remove the cluster state", &error);
+        record("remove the cluster state", &error);
     }
     anyhow::ensure!(failures.is_empty(), "the node left, but {}", failures.join("; "));
     Ok(())

@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::address::node::NodeAddresses;
 use crate::address::{self, interfaces};
 use crate::host::{Host, NO_CLUSTER};
-use crate::membership::enrolment::{Enrolment, enrol};
+use crate::membership::enrollment::{Enrollment, enroll};
 use crate::membership::member::bind;
 use crate::membership::{Member, Membership};
 use crate::recover::force;
@@ -21,9 +21,9 @@ use crate::state::settings::{RequestedAddresses, Settings};
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 /// `join` waits this long until the node is ready, as Docker's does.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-const ALREADY: &str = "This node is already part of a swarm. Use \"swarmctl leave\" to leave this \
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"swarmctl leave\" to leave this \
      swarm and join another one.";
-const SLOW: &str = "Timeout was reached before node joined. The attempt to join the swarm will \
+const JOIN_TIMED_OUT: &str = "Timeout was reached before node joined. The attempt to join the swarm will \
      continue in the background. Use the \"swarmctl info\" command to see the current swarm \
      status of your node.";
 
@@ -31,14 +31,14 @@ impl Membership {
     /// Makes a new cluster with this node as its first manager. Returns the node's id.
     pub async fn init(&self, request: InitRequest) -> Result<String, Status> {
         let mut current = self.member.lock().await;
-        self.refuse_if_locked()?;
+        self.ensure_unlocked()?;
         if request.force_new_cluster {
             return self.force_new_cluster(&mut current, request).await;
         }
         if current.is_some() {
-            return Err(Status::failed_precondition(ALREADY));
+            return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
-        check_pools(&request)?;
+        validate_pools(&request)?;
         let availability = request.availability();
         let requested = RequestedAddresses {
             listen: request.listen_addr,
@@ -60,7 +60,7 @@ impl Membership {
             data_path_port: settings.data_path_port.into(),
         };
         let mode = Some(Mode::Bootstrap(Box::new(seed)));
-        *current = Some(self.begin(identity, settings, mode).await?);
+        *current = Some(self.start_member(identity, settings, mode).await?);
         Ok(node_id)
     }
 
@@ -70,37 +70,37 @@ impl Membership {
         current: &mut Option<Member>,
         request: InitRequest,
     ) -> Result<String, Status> {
-        let refused = |error: anyhow::Error| Status::failed_precondition(format!("{error:#}"));
+        let failed = |error: anyhow::Error| Status::failed_precondition(format!("{error:#}"));
         let Some(member) = current.take() else {
-            let text = "this node is in no cluster: there is nothing to make a new cluster from";
-            return Err(Status::failed_precondition(text));
+            let message = "this node is in no cluster: there is nothing to make a new cluster from";
+            return Err(Status::failed_precondition(message));
         };
         let identity = member.identity();
         if identity.role != NodeRole::Manager {
             *current = Some(member);
-            return Err(Status::failed_precondition(force::WORKER));
+            return Err(Status::failed_precondition(force::NOT_A_MANAGER));
         }
         member.stop().await;
         drop(member);
-        let given = |text: String| (!text.is_empty()).then_some(text);
-        let addresses = force::Addresses {
-            listen: given(request.listen_addr),
-            advertise: given(request.advertise_addr),
+        let non_empty = |message: String| (!message.is_empty()).then_some(message);
+        let addresses = force::AddressOverrides {
+            listen: non_empty(request.listen_addr),
+            advertise: non_empty(request.advertise_addr),
         };
         let state = self.host.state.clone();
-        let forced = tokio::task::spawn_blocking(move || force::run(&state, &addresses)).await;
+        let result = tokio::task::spawn_blocking(move || force::run(&state, &addresses)).await;
         // After a failure too: then the node goes on as the member that it was.
-        *current = Some(self.reload().await.map_err(refused)?);
-        forced.map_err(internal)?.map_err(refused)?;
+        *current = Some(self.reload().await.map_err(failed)?);
+        result.map_err(internal)?.map_err(failed)?;
         Ok(identity.node_id.clone())
     }
 
     /// Enters the cluster that one of the remote managers belongs to. Returns the node's id and role.
     pub async fn join(&self, request: JoinRequest) -> Result<(String, NodeRole), Status> {
         let mut current = self.member.lock().await;
-        self.refuse_if_locked()?;
+        self.ensure_unlocked()?;
         if current.is_some() {
-            return Err(Status::failed_precondition(ALREADY));
+            return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
         let token: JoinToken = request
             .token
@@ -114,24 +114,24 @@ impl Membership {
         let mut settings = settings(&self.host, requested, 0)?;
         // Before a manager is asked: an address in use must not leave a node in the cluster's list.
         drop(bind(&settings).await.map_err(|e| Status::failed_precondition(format!("{e:#}")))?);
-        let enrolment = enrol(&self.host, &request, &token).await?;
-        let Enrolment { identity, remote, data_path_port } = enrolment;
+        let enrollment = enroll(&self.host, &request, &token).await?;
+        let Enrollment { identity, remote, data_path_port } = enrollment;
         settings.managers = vec![remote];
         settings.data_path_port = data_path_port;
         let (node_id, role) = (identity.node_id.clone(), identity.role);
         let mode =
             (role == NodeRole::Manager).then(|| Mode::Join { remotes: settings.managers.clone() });
-        let member = self.begin(identity, settings, mode).await?;
+        let member = self.start_member(identity, settings, mode).await?;
         *current = Some(member.clone());
         drop(current);
-        match timeout(JOIN_TIMEOUT, is_ready(&member)).await {
+        match timeout(JOIN_TIMEOUT, wait_ready(&member)).await {
             Ok(true) => Ok((node_id, role)),
-            _ => Err(Status::failed_precondition(SLOW)),
+            _ => Err(Status::failed_precondition(JOIN_TIMED_OUT)),
         }
     }
 
     /// Saves the identity and the settings, then starts. If that fails, both are deleted again.
-    async fn begin(
+    async fn start_member(
         &self,
         identity: Identity,
         settings: Settings,
@@ -142,7 +142,7 @@ impl Membership {
             let listener = bind(&settings).await?;
             host.state.save_identity(&identity)?;
             host.state.save_settings(&settings)?;
-            Member::begin(host, identity, settings, listener, mode).await
+            Member::start(host, identity, settings, listener, mode).await
         };
         match started.await {
             Ok(member) => Ok(member),
@@ -158,11 +158,11 @@ impl Membership {
 }
 
 /// Waits until the managers have sent something, and the manager on this node, if there is one, can serve.
-async fn is_ready(member: &Member) -> bool {
-    let is_in_touch = member.session().wait_for(|state| state.message.is_some()).await.is_ok();
+async fn wait_ready(member: &Member) -> bool {
+    let has_session = member.session().wait_for(|state| state.message.is_some()).await.is_ok();
     match member.manager().await {
-        Some(manager) => is_in_touch && manager.ready(JOIN_TIMEOUT).await.is_ok(),
-        None => is_in_touch,
+        Some(manager) => has_session && manager.ready(JOIN_TIMEOUT).await.is_ok(),
+        None => has_session,
     }
 }
 
@@ -183,9 +183,9 @@ fn settings(
     data_path_port: u32,
 ) -> Result<Settings, Status> {
     let invalid = |e: address::AddressError| Status::invalid_argument(e.to_string());
-    let flags = RequestedAddresses::of(&host.args);
-    let asked = requested.or(&flags);
-    let addresses = NodeAddresses::resolve(&asked, &interfaces()).map_err(invalid)?;
+    let flags = RequestedAddresses::from_args(&host.args);
+    let effective = requested.or(&flags);
+    let addresses = NodeAddresses::resolve(&effective, &interfaces()).map_err(invalid)?;
     let data_path_port = data_path::port(data_path_port)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(Settings {
@@ -194,35 +194,35 @@ fn settings(
         data_path_addr: addresses.data_path.to_string(),
         data_path_port,
         managers: Vec::new(),
-        asked,
+        requested: effective,
         flags,
     })
 }
 
-fn check_pools(request: &InitRequest) -> Result<(), Status> {
+fn validate_pools(request: &InitRequest) -> Result<(), Status> {
     let size = request.subnet_size;
     if size > 29 {
-        let text = format!("subnet size is out of range: {size}, want at most 29");
-        return Err(Status::invalid_argument(text));
+        let message = format!("subnet size is out of range: {size}, want at most 29");
+        return Err(Status::invalid_argument(message));
     }
     for pool in &request.default_addr_pool {
-        let wrong = |why: &str| {
-            Err(Status::invalid_argument(format!("invalid address pool \"{pool}\": {why}")))
+        let invalid = |reason: &str| {
+            Err(Status::invalid_argument(format!("invalid address pool \"{pool}\": {reason}")))
         };
         let Ok(ip) = pool.parse::<ipnet::IpNet>() else {
-            return wrong("want a subnet such as 10.20.0.0/16");
+            return invalid("want a subnet such as 10.20.0.0/16");
         };
         if ip.addr() != ip.network() {
-            return wrong(&format!("did you mean {}", ip.trunc()));
+            return invalid(&format!("did you mean {}", ip.trunc()));
         }
         match ip {
             ipnet::IpNet::V6(net) if net.prefix_len() > 64 => {
-                return wrong("subnets of /64 are cut from IPv6 pools");
+                return invalid("subnets of /64 are cut from IPv6 pools");
             }
             ipnet::IpNet::V4(net) if size != 0 && size < u32::from(net.prefix_len()) => {
-                let text =
+                let message =
                     format!("invalid CIDR: \"{pool}\". Subnet size {size} is too small for pool");
-                return Err(Status::invalid_argument(text));
+                return Err(Status::invalid_argument(message));
             }
             _ => {}
         }
@@ -239,18 +239,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pool_that_is_smaller_than_its_subnets_is_refused() {
+    fn rejects_invalid_address_pools() {
         let request = |pool: &str, subnet_size| InitRequest {
             default_addr_pool: vec![pool.into()],
             subnet_size,
             ..InitRequest::default()
         };
-        assert!(check_pools(&request("10.20.0.0/16", 24)).is_ok());
-        assert!(check_pools(&request("10.20.0.0/24", 20)).is_err());
-        assert!(check_pools(&request("10.20.0.0/16", 30)).is_err());
-        assert!(check_pools(&request("nonsense", 24)).is_err());
-        assert!(check_pools(&request("10.20.0.1/16", 24)).is_err());
-        assert!(check_pools(&request("fd00:1::/48", 24)).is_ok());
-        assert!(check_pools(&request("fd00:1::/96", 24)).is_err());
+        assert!(validate_pools(&request("10.20.0.0/16", 24)).is_ok());
+        assert!(validate_pools(&request("10.20.0.0/24", 20)).is_err());
+        assert!(validate_pools(&request("10.20.0.0/16", 30)).is_err());
+        assert!(validate_pools(&request("nonsense", 24)).is_err());
+        assert!(validate_pools(&request("10.20.0.1/16", 24)).is_err());
+        assert!(validate_pools(&request("fd00:1::/48", 24)).is_ok());
+        assert!(validate_pools(&request("fd00:1::/96", 24)).is_err());
     }
 }

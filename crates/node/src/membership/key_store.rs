@@ -30,32 +30,34 @@ impl NodeKeyStore {
         if let Some(key) = &keys.recovery_key {
             self.state.save_recovery_key(key)?;
         }
-        let was_unencrypted = !vault.has_lock();
+        let was_unencrypted = !vault.is_autolock_enabled();
         vault.set_lock(keys.version, keys.unlock_key.as_ref())?;
-        if was_unencrypted && vault.has_lock() {
+        if was_unencrypted && vault.is_autolock_enabled() {
             self.certificate.replace_key();
         }
         Ok(())
     }
 
     fn data_keys(&self) -> Result<DataKeyFile, VaultError> {
-        let missing = || VaultError::Damaged(format!("{} is missing", data_keys::FILE));
+        let missing = || VaultError::Corrupt(format!("{} is missing", data_keys::FILE));
         DataKeyFile::read(self.state.vault())?.ok_or_else(missing)
     }
 }
 
 impl KeyStore for NodeKeyStore {
-    fn keep(&self, keys: &ManagerKeys) -> Result<(), String> {
+    fn save(&self, keys: &ManagerKeys) -> Result<(), String> {
         self.apply(keys).map_err(to_message)
     }
 
     fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
-        let next = self.data_keys().and_then(|file| file.next(self.state.vault(), epoch));
+        let next = self.data_keys().and_then(|file| file.start_rotation(self.state.vault(), epoch));
         next.map_err(to_message)
     }
 
-    fn settle_data_keys(&self) -> Result<(), String> {
-        self.data_keys().and_then(|file| file.settle(self.state.vault())).map_err(to_message)
+    fn prune_data_keys(&self) -> Result<(), String> {
+        self.data_keys()
+            .and_then(|file| file.finish_rotation(self.state.vault()))
+            .map_err(to_message)
     }
 }
 

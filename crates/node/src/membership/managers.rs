@@ -4,7 +4,7 @@
 use swarm_api::{ManagerPeer, SessionMessage};
 use swarm_ca::{Caller, Credentials};
 use swarm_manager::raft::address_book::AddressBook;
-use swarm_manager::raft::discovery::{Announced, Announcer, Target};
+use swarm_manager::raft::discovery::{AnnounceResult, Announcer, Target};
 use swarm_manager::{Manager, ManagerConfig, ManagerError, ManagerMember, Mode};
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
@@ -38,7 +38,7 @@ impl KnownManagers {
         }
     }
 
-    pub fn own_id(&self) -> String {
+    pub fn local_id(&self) -> String {
         self.credentials.identity().node_id.clone()
     }
 
@@ -78,8 +78,8 @@ impl KnownManagers {
 
     /// Takes over the list of managers in a message of the cluster.
     pub async fn update(&self, message: &SessionMessage) {
-        let told: Vec<String> = message.managers.iter().map(|m| m.addr.clone()).collect();
-        if told.is_empty() {
+        let reported: Vec<String> = message.managers.iter().map(|m| m.addr.clone()).collect();
+        if reported.is_empty() {
             return;
         }
         if self.local().await.is_none() {
@@ -89,12 +89,12 @@ impl KnownManagers {
                 ..ManagerMember::default()
             };
             let members: Vec<ManagerMember> = message.managers.iter().map(member).collect();
-            self.address_book.follow(&members);
+            self.address_book.sync(&members);
         }
         {
             let mut settings = self.settings.lock().await;
-            if told != settings.managers {
-                settings.managers = told;
+            if reported != settings.managers {
+                settings.managers = reported;
                 if let Err(error) = self.state.save_settings(&settings) {
                     tracing::warn!(%error, "could not save the addresses of the managers");
                 }
@@ -109,28 +109,28 @@ impl KnownManagers {
         let has_local = self.local().await.is_some();
         let settings = self.settings.lock().await;
         let mut addresses = settings.managers.clone();
-        for (_, addr) in self.address_book.places() {
+        for (_, addr) in self.address_book.addresses() {
             if !addresses.contains(&addr) {
                 addresses.push(addr);
             }
         }
         addresses.retain(|addr| has_local || *addr != settings.advertise_addr);
-        self.addresses.send_if_modified(|known| {
-            let differs = *known != addresses;
-            known.clone_from(&addresses);
+        self.addresses.send_if_modified(|current| {
+            let differs = *current != addresses;
+            current.clone_from(&addresses);
             differs
         });
     }
 
     /// Notes that the manager `caller` is at `addr` now.
-    pub async fn note_announcement(&self, caller: &Caller, addr: &str) -> Result<(), Status> {
+    pub async fn record_announcement(&self, caller: &Caller, addr: &str) -> Result<(), Status> {
         if let Some(manager) = self.local().await {
-            return manager.heard(caller, addr);
+            return manager.handle_announcement(caller, addr);
         }
         let Caller::Node { node_id, .. } = caller else {
             return Err(Status::permission_denied("only managers say where they are"));
         };
-        if self.address_book.note(node_id, addr) {
+        if self.address_book.record(node_id, addr) {
             tracing::info!(manager = node_id, addr, "a manager has another address now");
             self.publish().await;
         }
@@ -138,17 +138,17 @@ impl KnownManagers {
     }
 
     /// Looks for managers at these addresses.
-    pub async fn search(&self, addrs: &[String]) -> Vec<Announced> {
-        let answers = match self.local().await {
+    pub async fn search(&self, addrs: &[String]) -> Vec<AnnounceResult> {
+        let results = match self.local().await {
             Some(manager) => manager.set_managers(addrs).await,
             None => {
                 let (credentials, book) = (self.credentials.clone(), self.address_book.clone());
                 // A worker has no address to announce: it only asks.
-                let announcer = Announcer { credentials, book, own: String::new() };
-                announcer.tell(addrs.iter().map(Target::any).collect(), &[]).await
+                let announcer = Announcer { credentials, book, advertise_addr: String::new() };
+                announcer.announce(addrs.iter().map(Target::any).collect(), &[]).await
             }
         };
         self.publish().await;
-        answers
+        results
     }
 }

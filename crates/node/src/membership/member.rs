@@ -9,14 +9,14 @@ use anyhow::{Context, Result};
 use swarm_agent::doctor::Doctor;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::session_state::SessionState;
-use swarm_agent::{Agent, AgentConfig, NodeFacts, PeerService};
+use swarm_agent::{Agent, AgentConfig, NodeInfo, PeerService};
 use swarm_api::NodeRole;
+use swarm_api::manager_discovery_server::ManagerDiscoveryServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::peer_server::PeerServer;
-use swarm_api::whereabouts_server::WhereaboutsServer;
 use swarm_ca::{Credentials, Identity};
 use swarm_manager::clock::Clock;
-use swarm_manager::raft::discovery::Announced;
+use swarm_manager::raft::discovery::AnnounceResult;
 use swarm_manager::{Manager, ManagerConfig, Mode, NodeStorage};
 use swarm_overlay_net::NodeNet;
 use tokio::net::TcpListener;
@@ -29,7 +29,7 @@ use crate::address::interfaces;
 use crate::address::node::refresh;
 use crate::docker;
 use crate::engine_service::EngineService;
-use crate::host::{Host, NAMES_OF_TASKS, NO_CLUSTER, STOPPING};
+use crate::host::{Host, NO_CLUSTER, STOPPING, TASK_DNS_DIR};
 use crate::membership::announce::AnnounceService;
 use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
@@ -42,22 +42,22 @@ use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Services that other nodes may call on a node that is no manager.
 const PEER_SERVICES: [&str; 3] =
-    ["/swarm.v1.Peer/", "/swarm.v1.Whereabouts/", "/swarm.v1.NodeEngine/"];
-const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
+    ["/swarm.v1.Peer/", "/swarm.v1.ManagerDiscovery/", "/swarm.v1.NodeEngine/"];
+const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
      modify cluster state. Please run this command on a manager node or promote the current node \
      to a manager.";
-const STARTING: &str = "the manager of this node is starting";
+const MANAGER_STARTING: &str = "the manager of this node is starting";
 /// Pause after a failed change of the role.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A membership that runs. Clones share it.
 #[derive(Clone)]
 pub struct Member {
-    parts: Arc<Parts>,
+    inner: Arc<Inner>,
     tracker: TaskTracker,
 }
 
-struct Parts {
+struct Inner {
     host: Arc<Host>,
     credentials: Credentials,
     certificate: Arc<CertificateRenewer>,
@@ -70,7 +70,7 @@ struct Parts {
 impl Member {
     /// Continues the membership that the disk tells of, at the addresses that the host has now.
     pub async fn resume(host: &Arc<Host>, identity: Identity, saved: Settings) -> Result<Self> {
-        let settings = refresh(&saved, &RequestedAddresses::of(&host.args), &interfaces());
+        let settings = refresh(&saved, &RequestedAddresses::from_args(&host.args), &interfaces());
         if settings != saved {
             let (from, to) = (&saved.advertise_addr, &settings.advertise_addr);
             tracing::info!(from, to, "the addresses of this node were looked up anew");
@@ -80,7 +80,7 @@ impl Member {
         let remotes = other_managers(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
         if member.identity().role == NodeRole::Manager {
-            let started = member.parts.start_manager(Mode::Restart { remotes }).await;
+            let started = member.inner.start_manager(Mode::Restart { remotes }).await;
             started.with_context(|| {
                 format!(
                     "start the manager (if no other one has what is in {}, 'swarmd recover' makes \
@@ -89,12 +89,12 @@ impl Member {
                 )
             })?;
         }
-        member.follow_cluster().await;
+        member.spawn_background_tasks().await;
         Ok(member)
     }
 
     /// Begins with a fresh identity: with `mode` as a manager, without as a worker.
-    pub async fn begin(
+    pub async fn start(
         host: &Arc<Host>,
         identity: Identity,
         settings: Settings,
@@ -103,12 +103,12 @@ impl Member {
     ) -> Result<Self> {
         let member = Self::open(host, identity, settings, listener).await?;
         if let Some(mode) = mode
-            && let Err(error) = member.parts.start_manager(mode).await
+            && let Err(error) = member.inner.start_manager(mode).await
         {
             member.stop().await;
             return Err(error);
         }
-        member.follow_cluster().await;
+        member.spawn_background_tasks().await;
         Ok(member)
     }
 
@@ -120,8 +120,8 @@ impl Member {
         listener: TcpListener,
     ) -> Result<Self> {
         let credentials = Credentials::new(identity);
-        let net = network::of_member(host, &settings).await?;
-        let facts = NodeFacts::new(
+        let net = network::open_for_member(host, &settings).await?;
+        let node_info = NodeInfo::new(
             host.args.hostname.clone(),
             settings.data_path_addr.clone(),
             settings.advertise_addr.clone(),
@@ -129,28 +129,28 @@ impl Member {
             host.generic_resources.clone(),
         );
         let client_addrs = docker::client_addrs(&host.args, &settings);
-        let facts = facts.serving_clients_at(client_addrs, host.args.client_ports());
-        let facts = facts.with_certificate_names(host.args.certificate_names());
+        let node_info = node_info.with_client_endpoints(client_addrs, host.args.client_ports());
+        let node_info = node_info.with_certificate_names(host.args.certificate_names());
         let managers = KnownManagers::new(credentials.clone(), host.state.clone(), settings);
         let managers = Arc::new(managers);
         let agent = Agent::start(AgentConfig {
             credentials: credentials.clone(),
             engine: host.engine.clone(),
             net: net.clone(),
-            facts,
+            node_info,
             state_dir: host.state.agent(),
             managers: managers.addresses(),
             resolv_conf: "/etc/resolv.conf".into(),
-            names: network::names(host, NAMES_OF_TASKS)?,
+            dns: network::dns_config(host, TASK_DNS_DIR)?,
             disk: host.disk.clone(),
-            guests: host.guests.clone(),
+            attachments: host.attachments.clone(),
             docker_sockets: docker::for_tasks(&host.args),
         })
         .await?;
-        host.end_with(agent.fatal());
-        host.traces.follow_tasks(&agent.duties());
+        host.exit_on_failure(agent.fatal());
+        host.traces.trace_tasks(&agent.local_state());
         let renewer = CertificateRenewer::new(credentials.clone(), host.state.clone());
-        let parts = Parts {
+        let inner = Inner {
             host: host.clone(),
             credentials,
             certificate: Arc::new(renewer),
@@ -159,102 +159,102 @@ impl Member {
             net,
             cancel: host.cancel.child_token(),
         };
-        let member = Self { parts: Arc::new(parts), tracker: TaskTracker::new() };
+        let member = Self { inner: Arc::new(inner), tracker: TaskTracker::new() };
         member.serve(listener);
         Ok(member)
     }
 
     /// Answers other nodes. Calls for the manager are refused until it has started.
     fn serve(&self, listener: TcpListener) {
-        let Parts { host, credentials, managers, agent, cancel, .. } = &*self.parts;
+        let Inner { host, credentials, managers, agent, cancel, .. } = &*self.inner;
         match credentials.identity().role {
-            NodeRole::Manager => host.manager_routes.clear_for_now(STARTING),
-            NodeRole::Worker => host.manager_routes.clear(WORKER),
+            NodeRole::Manager => host.manager_routes.set_unavailable(MANAGER_STARTING),
+            NodeRole::Worker => host.manager_routes.clear(NOT_A_MANAGER),
         }
-        let peer = PeerService::new(&host.engine, agent, managers.own_id());
+        let peer = PeerService::new(&host.engine, agent, managers.local_id());
         let announce = AnnounceService::new(managers.clone());
         let docker = host.docker.clone();
-        let engine = EngineService::for_managers(docker, managers.own_id(), agent.session());
+        let engine = EngineService::for_managers(docker, managers.local_id(), agent.session());
         let routes = Routes::new(PeerServer::new(peer))
-            .add_service(WhereaboutsServer::new(announce))
+            .add_service(ManagerDiscoveryServer::new(announce))
             .add_service(NodeEngineServer::new(engine));
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone());
-        let router = router.counted_by(host.tally.clone());
+        let router = router.with_metrics(host.rpc_metrics.clone());
         let (budgets, session) = (host.budgets.clone(), agent.session());
         let port = ClusterPort::new(credentials.clone(), router, budgets, session, cancel.clone());
         self.tracker.spawn(port.serve(listener));
     }
 
     /// Calls the managers from now on, and follows what they tell of this node.
-    async fn follow_cluster(&self) {
-        self.parts.managers.publish().await;
-        self.parts.host.duties.send_replace(Some(self.parts.agent.duties()));
-        let parts = self.parts.clone();
+    async fn spawn_background_tasks(&self) {
+        self.inner.managers.publish().await;
+        self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
+        let inner = self.inner.clone();
         self.tracker.spawn(async move {
-            parts.cancel.run_until_cancelled(parts.follow_session()).await;
+            inner.cancel.run_until_cancelled(inner.apply_session_updates()).await;
         });
-        let parts = self.parts.clone();
+        let inner = self.inner.clone();
         self.tracker.spawn(async move {
-            parts.cancel.run_until_cancelled(parts.pass_session_on()).await;
+            inner.cancel.run_until_cancelled(inner.forward_session()).await;
         });
-        let parts = self.parts.clone();
+        let inner = self.inner.clone();
         self.tracker.spawn(async move {
-            let renewing = parts.certificate.run(parts.managers.addresses());
-            parts.cancel.run_until_cancelled(renewing).await;
+            let renewing = inner.certificate.run(inner.managers.addresses());
+            inner.cancel.run_until_cancelled(renewing).await;
         });
     }
 
     pub fn identity(&self) -> Arc<Identity> {
-        self.parts.credentials.identity()
+        self.inner.credentials.identity()
     }
 
     /// Whether there is a session with the managers, and what they said last.
     pub fn session(&self) -> watch::Receiver<SessionState> {
-        self.parts.agent.session()
+        self.inner.agent.session()
     }
 
     /// The manager on this node, if there is one.
     pub async fn manager(&self) -> Option<Manager> {
-        self.parts.managers.local().await
+        self.inner.managers.local().await
     }
 
     pub async fn settings(&self) -> Settings {
-        self.parts.managers.settings().await
+        self.inner.managers.settings().await
     }
 
     /// Looks for managers at these addresses.
-    pub async fn search_managers(&self, addrs: &[String]) -> Vec<Announced> {
-        self.parts.managers.search(addrs).await
+    pub async fn search_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
+        self.inner.managers.search(addrs).await
     }
 
     /// Proves this node's identity to others.
     pub fn credentials(&self) -> Credentials {
-        self.parts.credentials.clone()
+        self.inner.credentials.clone()
     }
 
     /// What runs the tasks here.
     pub fn agent(&self) -> &Agent {
-        &self.parts.agent
+        &self.inner.agent
     }
 
     /// The data plane.
     pub fn net(&self) -> &NodeNet {
-        &self.parts.net
+        &self.inner.net
     }
 
     /// Examines the networks of this node.
     pub fn doctor(&self) -> Doctor {
-        self.parts.agent.doctor()
+        self.inner.agent.doctor()
     }
 
     /// Fetches images from other nodes.
     pub fn fetcher(&self) -> Fetcher {
-        self.parts.agent.fetcher()
+        self.inner.agent.fetcher()
     }
 
     /// Ends what the membership runs here. Containers go on, and [`Member::resume`] continues the membership.
     pub async fn stop(&self) {
-        let Parts { host, managers, agent, cancel, .. } = &*self.parts;
+        let Inner { host, managers, agent, cancel, .. } = &*self.inner;
         let manager = managers.take_local().await;
         let hand_over = async {
             if let Some(manager) = manager {
@@ -266,9 +266,9 @@ impl Member {
         self.tracker.close();
         self.tracker.wait().await;
         host.session.send_replace(SessionState::default());
-        host.duties.send_replace(None);
+        host.local_state.send_replace(None);
         if host.cancel.is_cancelled() {
-            host.manager_routes.clear_for_now(STOPPING);
+            host.manager_routes.set_unavailable(STOPPING);
         } else {
             host.manager_routes.clear(NO_CLUSTER);
         }
@@ -276,13 +276,13 @@ impl Member {
 
     /// Ends the membership for good, and removes from this host what belonged to it.
     pub async fn leave(self) -> Result<()> {
-        self.parts.host.guests.dismiss().await;
+        self.inner.host.attachments.detach_all().await;
         self.stop().await;
-        clean_up(&self.parts.host, &self.parts.net).await
+        clean_up(&self.inner.host, &self.inner.net).await
     }
 }
 
-impl Parts {
+impl Inner {
     async fn start_manager(&self, mode: Mode) -> Result<()> {
         let state = &self.host.state;
         let key_store = NodeKeyStore::new(state.clone(), self.certificate.clone());
@@ -300,13 +300,13 @@ impl Parts {
         };
         let manager = self.managers.start_local(config, mode).await?;
         self.host.manager_routes.set(manager.routes());
-        self.host.end_with(manager.fatal());
-        self.host.traces.follow_cluster(&manager);
+        self.host.exit_on_failure(manager.fatal());
+        self.host.traces.trace_cluster(&manager);
         Ok(())
     }
 
     /// Tells the rest of the daemon what the managers say.
-    async fn pass_session_on(&self) {
+    async fn forward_session(&self) {
         let mut session = self.agent.session();
         loop {
             let state = session.borrow_and_update().clone();
@@ -317,20 +317,20 @@ impl Parts {
         }
     }
 
-    async fn follow_session(&self) {
+    async fn apply_session_updates(&self) {
         let mut session = self.agent.session();
         loop {
             let message = session.borrow_and_update().message.clone();
             if let Some(message) = message {
                 self.managers.update(&message).await;
-                self.certificate.follow(&message).await;
+                self.certificate.apply_session(&message).await;
                 let role = message.node.as_ref().map(|n| n.role());
                 if let Some(role) = role
                     && let Err(error) = self.change_role(role).await
                 {
                     let error = format!("{error:#}");
                     tracing::warn!(?role, error, "could not change the role of this node");
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
@@ -350,10 +350,10 @@ impl Parts {
         if role == NodeRole::Worker
             && let Some(manager) = self.managers.take_local().await
         {
-            self.host.manager_routes.clear(WORKER);
+            self.host.manager_routes.clear(NOT_A_MANAGER);
             self.managers.publish().await;
             manager.shutdown().await;
-            self.host.state.forget_manager().context("remove the store")?;
+            self.host.state.remove_manager_state().context("remove the store")?;
         }
         if self.credentials.identity().role != role {
             let managers = match role {

@@ -13,23 +13,23 @@ use crate::membership::{Member, Membership};
 use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Time between two looks at the host's addresses.
-const INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The node moves when so many looks in a row have found the same: an address may be gone for a moment while it is renewed.
-const LOOKS: u32 = 3;
+const REQUIRED_CHECKS: u32 = 3;
 
 impl Membership {
     /// Follows the host's addresses until the daemon ends.
-    pub async fn follow_host_addresses(&self) {
-        let flags = RequestedAddresses::of(&self.host.args);
+    pub async fn watch_host_addresses(&self) {
+        let flags = RequestedAddresses::from_args(&self.host.args);
         let mut watcher = AddressWatcher::default();
         loop {
             tokio::select! {
                 () = self.host.cancel.cancelled() => return,
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
             let Some(member) = self.member().await else { continue };
             let saved = member.settings().await;
-            let Some(next) = watcher.look(&saved, &flags, &interfaces()) else { continue };
+            let Some(next) = watcher.check(&saved, &flags, &interfaces()) else { continue };
             if let Err(error) = self.relocate(&next).await {
                 let reason = format!("move this node to {}: {error:#}", next.advertise);
                 self.host.fatal.send_replace(Some(reason));
@@ -59,36 +59,38 @@ impl Membership {
 struct AddressWatcher {
     /// The node's address, with the interface that has it or had it. An address that the host never had leads here from
     /// elsewhere, and the node keeps it.
-    seen: Option<Interface>,
+    last_seen: Option<Interface>,
     /// Where the node should be instead, and how many looks in a row have found that.
     next: Option<(NodeAddresses, u32)>,
 }
 
 impl AddressWatcher {
     /// Returns the new addresses once it is sure that the old one is gone and another one there.
-    fn look(
+    fn check(
         &mut self,
         saved: &Settings,
         flags: &RequestedAddresses,
         interfaces: &[Interface],
     ) -> Option<NodeAddresses> {
-        let own = saved.advertise_addr.parse::<SocketAddr>().ok()?.ip();
-        let before = self.next.take();
-        if let Some(here) = interfaces.iter().find(|(_, address)| *address == own) {
-            self.seen = Some(here.clone());
+        let advertised = saved.advertise_addr.parse::<SocketAddr>().ok()?.ip();
+        let previous = self.next.take();
+        if let Some(interface) = interfaces.iter().find(|(_, address)| *address == advertised) {
+            self.last_seen = Some(interface.clone());
             return None;
         }
-        let (link, _) = self.seen.as_ref().filter(|(_, seen)| *seen == own)?;
+        let (link, _) =
+            self.last_seen.as_ref().filter(|(_, last_seen)| *last_seen == advertised)?;
         // Only the same interface counts: while its cable is out, the others have addresses that no other node reaches.
-        let same: Vec<Interface> =
+        let candidates: Vec<Interface> =
             interfaces.iter().filter(|(name, _)| name == link).cloned().collect();
-        let next = NodeAddresses::current(saved, flags, &same).ok();
-        let next = next.filter(|next| !next.are_in(saved))?;
-        let looks = before.filter(|(before, _)| *before == next).map_or(1, |(_, looks)| looks + 1);
-        if looks >= LOOKS {
+        let next = NodeAddresses::current(saved, flags, &candidates).ok();
+        let next = next.filter(|next| !next.matches(saved))?;
+        let count =
+            previous.filter(|(previous, _)| *previous == next).map_or(1, |(_, count)| count + 1);
+        if count >= REQUIRED_CHECKS {
             return Some(next);
         }
-        self.next = Some((next, looks));
+        self.next = Some((next, count));
         None
     }
 }
@@ -99,7 +101,7 @@ mod tests {
     use crate::address::node::refresh;
 
     #[test]
-    fn a_node_moves_when_its_address_is_gone_for_good_and_another_one_there() {
+    fn relocates_after_stable_address_change() {
         let link = |name: &str, address: &str| {
             (name.to_owned(), address.parse::<std::net::IpAddr>().unwrap())
         };
@@ -114,16 +116,16 @@ mod tests {
             data_path_addr: "192.0.2.1".into(),
             data_path_port: 4789,
             managers: Vec::new(),
-            asked: RequestedAddresses { listen: "0.0.0.0:2377".into(), ..Default::default() },
+            requested: RequestedAddresses { listen: "0.0.0.0:2377".into(), ..Default::default() },
             flags: RequestedAddresses::default(),
         };
         let (mut watcher, flags) = (AddressWatcher::default(), RequestedAddresses::default());
-        let mut look = |address: &str| watcher.look(&saved, &flags, &host(address));
-        let mut looks = |address: &str| (0..LOOKS).find_map(|_| look(address));
-        assert_eq!(looks("198.51.100.1"), None, "the host never had the address: it is another's");
-        assert_eq!(looks("192.0.2.1"), None);
-        assert_eq!(looks(""), None, "without its cable");
-        let next = looks("198.51.100.1").unwrap();
+        let mut check = |address: &str| watcher.check(&saved, &flags, &host(address));
+        let mut poll = |address: &str| (0..REQUIRED_CHECKS).find_map(|_| check(address));
+        assert_eq!(poll("198.51.100.1"), None, "the host never had the address: it is another's");
+        assert_eq!(poll("192.0.2.1"), None);
+        assert_eq!(poll(""), None, "without its cable");
+        let next = poll("198.51.100.1").unwrap();
         assert_eq!(next.advertise, "198.51.100.1:2377".parse().unwrap());
         let mut moved = saved.clone();
         next.write_to(&mut moved);

@@ -13,11 +13,11 @@ use crate::state::vault::VaultError;
 /// Error of all calls for a manager that is locked.
 pub const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. \
      Please use \"swarmctl unlock\" to unlock it.";
-const WRONG_KEY: &str = "swarm could not be unlocked: invalid key provided";
+const INVALID_KEY: &str = "swarm could not be unlocked: invalid key provided";
 
 /// What is known of a locked membership without its keys.
 #[derive(Debug, Clone)]
-pub struct Locked {
+pub struct LockedState {
     /// From the certificate, which is no secret.
     pub subject: CertificateSubject,
     pub settings: Settings,
@@ -27,12 +27,12 @@ impl Membership {
     /// Returns the identity if nothing is locked. Else the node is locked from now on.
     pub(super) fn check_lock(
         &self,
-        kept: StoredIdentity,
+        stored: StoredIdentity,
         settings: &Settings,
     ) -> Result<Option<Identity>> {
-        let subject = match kept {
+        let subject = match stored {
             StoredIdentity::Locked(subject) => subject,
-            StoredIdentity::Open(identity) => {
+            StoredIdentity::Unlocked(identity) => {
                 if !self.host.state.vault().is_locked().context("read the keys")? {
                     return Ok(Some(*identity));
                 }
@@ -43,23 +43,23 @@ impl Membership {
                 }
             }
         };
-        *self.locked.lock() = Some(Locked { subject, settings: settings.clone() });
+        *self.locked.lock() = Some(LockedState { subject, settings: settings.clone() });
         self.host.manager_routes.clear(LOCKED);
         Ok(None)
     }
 
     /// `None` if the node is not locked.
-    pub fn locked(&self) -> Option<Locked> {
+    pub fn locked(&self) -> Option<LockedState> {
         self.locked.lock().clone()
     }
 
     /// Ends the locked state after all keys were deleted.
-    pub(super) fn forget_lock(&self) {
+    pub(super) fn clear_lock(&self) {
         *self.locked.lock() = None;
         self.host.manager_routes.clear(NO_CLUSTER);
     }
 
-    pub(super) fn refuse_if_locked(&self) -> Result<(), Status> {
+    pub(super) fn ensure_unlocked(&self) -> Result<(), Status> {
         match self.locked() {
             Some(_) => Err(Status::failed_precondition(LOCKED)),
             None => Ok(()),
@@ -70,19 +70,19 @@ impl Membership {
     pub async fn unlock(&self, key: &str) -> Result<(), Status> {
         let mut current = self.member.lock().await;
         if self.locked().is_none() {
-            let text = if current.is_some() {
+            let message = if current.is_some() {
                 "swarm is not locked"
             } else {
                 "this node is not part of a swarm"
             };
-            return Err(Status::failed_precondition(text));
+            return Err(Status::failed_precondition(message));
         }
-        let key: UnlockKey = key.parse().map_err(|_| Status::permission_denied(WRONG_KEY))?;
+        let key: UnlockKey = key.parse().map_err(|_| Status::permission_denied(INVALID_KEY))?;
         let state = self.host.state.clone();
-        let opened = tokio::task::spawn_blocking(move || state.vault().unlock(&key)).await;
-        match opened.map_err(|e| Status::internal(e.to_string()))? {
+        let result = tokio::task::spawn_blocking(move || state.vault().unlock(&key)).await;
+        match result.map_err(|e| Status::internal(e.to_string()))? {
             Ok(()) => {}
-            Err(VaultError::WrongKey) => return Err(Status::permission_denied(WRONG_KEY)),
+            Err(VaultError::InvalidKey) => return Err(Status::permission_denied(INVALID_KEY)),
             Err(error) => return Err(Status::internal(error.to_string())),
         }
         let member = self.reload().await;

@@ -13,12 +13,12 @@ pub struct EventCounts(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
 impl EventCounts {
     /// Counts until dropped. Events that come too fast are lost.
-    pub async fn follow(self, engine: Engine) {
+    pub async fn run(self, engine: Engine) {
         let mut events = engine.events();
         drop(engine);
         loop {
             match events.recv().await {
-                Ok(event) => *self.0.lock().entry(word(&event.action)).or_default() += 1,
+                Ok(event) => *self.0.lock().entry(action_name(&event.action)).or_default() += 1,
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             }
@@ -26,12 +26,12 @@ impl EventCounts {
     }
 
     /// The numbers of now.
-    pub fn read(&self) -> BTreeMap<&'static str, u64> {
+    pub fn snapshot(&self) -> BTreeMap<&'static str, u64> {
         self.0.lock().clone()
     }
 }
 
-fn word(action: &ContainerAction) -> &'static str {
+fn action_name(action: &ContainerAction) -> &'static str {
     match action {
         ContainerAction::Create => "create",
         ContainerAction::Start => "start",

@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 /// Ends the names of counters.
-const TOTAL: &str = "_total";
+const COUNTER_SUFFIX: &str = "_total";
 
 /// Names and values.
 type Labels = Vec<(&'static str, String)>;
@@ -35,21 +35,21 @@ impl Metric {
     }
 
     /// Adds the only sample.
-    pub fn is(mut self, value: f64) -> Self {
+    pub fn with_value(mut self, value: f64) -> Self {
         self.samples.push((Vec::new(), value));
         self
     }
 
     /// The same, if the value is known.
-    pub fn may_be(self, value: Option<f64>) -> Self {
+    pub fn with_optional_value(self, value: Option<f64>) -> Self {
         match value {
-            Some(value) => self.is(value),
+            Some(value) => self.with_value(value),
             None => self,
         }
     }
 
     /// Adds a sample for each combination of labels.
-    pub fn by<const N: usize, V: ToString>(
+    pub fn with_labels<const N: usize, V: ToString>(
         mut self,
         names: [&'static str; N],
         samples: impl IntoIterator<Item = ([V; N], f64)>,
@@ -68,7 +68,7 @@ impl Metric {
     }
 
     fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let name = self.name.strip_suffix(TOTAL).unwrap_or(self.name);
+        let name = self.name.strip_suffix(COUNTER_SUFFIX).unwrap_or(self.name);
         let mut family = encoder.encode_descriptor(name, self.help, None, self.kind)?;
         for (labels, value) in &self.samples {
             if labels.is_empty() {
@@ -90,20 +90,20 @@ impl Metric {
 
 /// All metrics of a moment.
 #[derive(Debug)]
-struct Page(Vec<Metric>);
+struct MetricSet(Vec<Metric>);
 
-impl Collector for Page {
+impl Collector for MetricSet {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|metric| metric.encode(&mut encoder))
     }
 }
 
 /// The text that is served.
-pub fn text(metrics: Vec<Metric>) -> Result<String, fmt::Error> {
-    let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(Page(metrics)));
-    encode(&mut text, &registry)?;
-    Ok(text)
+pub fn encode_text(metrics: Vec<Metric>) -> Result<String, fmt::Error> {
+    let (mut registry, mut output) = (Registry::default(), String::new());
+    registry.register_collector(Box::new(MetricSet(metrics)));
+    encode(&mut output, &registry)?;
+    Ok(output)
 }
 
 #[cfg(test)]
@@ -111,16 +111,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metrics_are_written_with_their_meaning_type_and_labels() {
+    fn encodes_help_type_and_labels() {
         let metrics = vec![
-            Metric::gauge("x_bytes", "What x takes.").is(2.5),
-            Metric::counter("y_total", "How often y came.").by(["of"], [(["a\"b\nc\\"], 7.0)]),
-            Metric::gauge("z", "Nobody knows.").may_be(None),
+            Metric::gauge("x_bytes", "What x takes.").with_value(2.5),
+            Metric::counter("y_total", "How often y came.")
+                .with_labels(["of"], [(["a\"b\nc\\"], 7.0)]),
+            Metric::gauge("z", "Nobody knows.").with_optional_value(None),
         ];
         let expected = "# HELP x_bytes What x takes.\n# TYPE x_bytes gauge\nx_bytes 2.5\n\
                         # HELP y How often y came.\n# TYPE y counter\n\
                         y_total{of=\"a\\\"b\\nc\\\\\"} 7.0\n\
                         # HELP z Nobody knows.\n# TYPE z gauge\n# EOF\n";
-        assert_eq!(text(metrics).unwrap(), expected);
+        assert_eq!(encode_text(metrics).unwrap(), expected);
     }
 }

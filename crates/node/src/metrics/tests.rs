@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use super::*;
 
 /// The names of all metrics, as queries have them.
-fn served() -> BTreeSet<String> {
-    let mut metrics = NodeFigures::default().metrics();
-    metrics.extend(cluster::metrics(&Figures::default()));
+fn exported_names() -> BTreeSet<String> {
+    let mut metrics = NodeMetrics::default().metrics();
+    metrics.extend(cluster::metrics(&Metrics::default()));
     metrics.iter().map(|metric| metric.name().to_owned()).collect()
 }
 
@@ -16,45 +16,49 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn is_metric(word: &&str) -> bool {
-    word.starts_with("swarm_") || word.starts_with("process_")
+fn is_metric(token: &&str) -> bool {
+    token.starts_with("swarm_") || token.starts_with("process_")
 }
 
 /// Words of a text that look like names of metrics.
-fn named(text: &str) -> BTreeSet<String> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    words.filter(is_metric).map(str::to_owned).collect()
+fn extract_names(text: &str) -> BTreeSet<String> {
+    let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    tokens.filter(is_metric).map(str::to_owned).collect()
 }
 
 #[test]
-fn the_guide_lists_what_is_served_and_nothing_else() {
+fn guide_matches_exported_metrics() {
     let guide = read("docs/guide/monitoring.md");
     let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-    let listed: BTreeSet<String> = rows.filter(is_metric).map(str::to_owned).collect();
-    assert_eq!(listed, served());
+    let documented: BTreeSet<String> = rows.filter(is_metric).map(str::to_owned).collect();
+    assert_eq!(documented, exported_names());
 }
 
 #[test]
-fn rules_and_dashboard_ask_only_for_what_is_served() {
+fn rules_and_dashboard_use_only_exported_metrics() {
     for file in ["rules.yml", "rules.test.yml", "dashboard.json"] {
         let text = read(&format!("deploy/monitoring/{file}"));
-        let asked = named(&text);
-        assert!(asked.len() > 3, "{file}: {asked:?}");
-        let unknown: Vec<_> = asked.difference(&served()).cloned().collect();
+        let referenced = extract_names(&text);
+        assert!(referenced.len() > 3, "{file}: {referenced:?}");
+        let unknown: Vec<_> = referenced.difference(&exported_names()).cloned().collect();
         assert!(unknown.is_empty(), "{file}: {unknown:?}");
     }
 }
 
 #[test]
-fn names_keep_to_the_conventions_of_prometheus() {
-    let text = page(&NodeFigures::default(), Some(&Figures::default())).unwrap();
+fn names_follow_prometheus_conventions() {
+    let text = render(&NodeMetrics::default(), Some(&Metrics::default())).unwrap();
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let types: Vec<(&str, &str)> = types.filter_map(|line| line.split_once(' ')).collect();
-    assert_eq!(types.len(), served().len());
+    assert_eq!(types.len(), exported_names().len());
     for (name, kind) in types {
         assert!(["counter", "gauge"].contains(&kind), "{name}");
         assert!(!name.ends_with("_total"), "{name}");
-        assert_eq!(kind == "counter", served().contains(&format!("{name}_total")), "{name}");
+        assert_eq!(
+            kind == "counter",
+            exported_names().contains(&format!("{name}_total")),
+            "{name}"
+        );
         assert!(text.contains(&format!("# HELP {name} ")), "{name}");
     }
 }

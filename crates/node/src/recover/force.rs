@@ -10,29 +10,29 @@ use swarm_api::NodeRole;
 use swarm_ca::StoredIdentity;
 use swarm_manager::backup::recovery::{NewManager, RecoveredState, restore};
 
-use super::aside;
+use super::backup_path;
 use crate::address::{self, interfaces};
 use crate::state::settings::Settings;
 use crate::state::{StateDir, file};
 
 /// Error on a worker.
-pub const WORKER: &str =
+pub const NOT_A_MANAGER: &str =
     "this node is a worker: only a manager holds the cluster's state, run this on one";
 /// File in the new store's folder, made when the new store, identity and settings are all written.
-const READY: &str = "ready";
+const READY_MARKER: &str = "ready";
 /// File that tells that the flag has done its work, so that a flag left on a command line does not do it again.
-const DONE: &str = "forced-new-cluster";
+const DONE_MARKER: &str = "forced-new-cluster";
 
 /// Addresses that are to change, as given by the user.
 #[derive(Debug, Default, Clone)]
-pub struct Addresses {
+pub struct AddressOverrides {
     pub listen: Option<String>,
     pub advertise: Option<String>,
 }
 
 /// Does the work of `swarmd --force-new-cluster`, before the daemon continues its membership.
-pub fn at_start(state: &StateDir, addresses: &Addresses) -> Result<()> {
-    let done = state.root().join(DONE);
+pub fn run_at_startup(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
+    let done = state.root().join(DONE_MARKER);
     if done.exists() {
         bail!(
             "this node has already become the only manager of a new cluster: start swarmd without \
@@ -41,31 +41,31 @@ pub fn at_start(state: &StateDir, addresses: &Addresses) -> Result<()> {
         );
     }
     run(state, addresses)?;
-    Ok(file::write(state.root(), DONE, b"")?)
+    Ok(file::write(state.root(), DONE_MARKER, b"")?)
 }
 
 /// Makes this node the only manager. Nothing else may use the folder meanwhile. Blocks.
-pub fn run(state: &StateDir, addresses: &Addresses) -> Result<()> {
-    let Some(kept) = state.identity()? else {
+pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
+    let Some(stored) = state.identity()? else {
         bail!("this node is in no cluster: there is nothing to make a new cluster from");
     };
-    let StoredIdentity::Open(identity) = kept else {
+    let StoredIdentity::Unlocked(identity) = stored else {
         bail!(
             "this node is locked: start swarmd, unlock it with 'swarmctl unlock', then run \
              'swarmctl init --force-new-cluster'"
         );
     };
-    ensure!(identity.role == NodeRole::Manager && state.raft().is_dir(), WORKER);
+    ensure!(identity.role == NodeRole::Manager && state.raft().is_dir(), NOT_A_MANAGER);
     let settings = state.settings()?.context("the node's settings are missing")?;
     let settings = with_addresses(settings, addresses)?;
-    let data_keys = state.known_data_keys()?.context("the keys of its store are missing")?;
-    let recovered = RecoveredState::from_folder(&state.raft(), &data_keys)?;
+    let data_keys = state.existing_data_keys()?.context("the keys of its store are missing")?;
+    let recovered = RecoveredState::from_dir(&state.raft(), &data_keys)?;
     let node_id = identity.node_id.clone();
     ensure!(
-        recovered.node_id.as_ref() == Some(&node_id) && recovered.knows(&node_id),
+        recovered.node_id.as_ref() == Some(&node_id) && recovered.contains_node(&node_id),
         "the store here is not that of node {node_id}"
     );
-    let lost: Vec<String> = recovered
+    let removed: Vec<String> = recovered
         .members
         .iter()
         .filter(|m| m.node_id != node_id)
@@ -75,7 +75,7 @@ pub fn run(state: &StateDir, addresses: &Addresses) -> Result<()> {
         index = recovered.index(),
         term = recovered.term,
         committed = recovered.committed,
-        others = lost.join(", "),
+        removed_managers = removed.join(", "),
         "making a new cluster with this node as its only manager"
     );
     let manager = NewManager {
@@ -83,33 +83,33 @@ pub fn run(state: &StateDir, addresses: &Addresses) -> Result<()> {
         hostname: recovered.hostname(&identity.node_id),
         addr: settings.advertise_addr.clone(),
     };
-    let fresh = state.raft().with_extension("new");
-    remove(&fresh)?;
-    let identity = restore(&recovered, &manager, &fresh, &data_keys, SystemTime::now())?;
+    let staging = state.raft().with_extension("new");
+    remove_dir(&staging)?;
+    let identity = restore(&recovered, &manager, &staging, &data_keys, SystemTime::now())?;
     state.save_identity(&identity)?;
     state.save_settings(&settings)?;
-    file::write(&fresh, READY, b"")?;
+    file::write(&staging, READY_MARKER, b"")?;
     finish(state)
 }
 
 /// Replaces the old store by the new one, if a new one is ready: also at the start after an interruption. The old one is moved
 /// aside.
 pub fn finish(state: &StateDir) -> Result<()> {
-    let (raft, fresh) = (state.raft(), state.raft().with_extension("new"));
-    if !fresh.join(READY).exists() {
+    let (raft, staging) = (state.raft(), state.raft().with_extension("new"));
+    if !staging.join(READY_MARKER).exists() {
         return Ok(());
     }
     if raft.exists() {
-        let old = aside(&raft, SystemTime::now())?;
+        let old = backup_path(&raft, SystemTime::now())?;
         tracing::info!(path = %old.display(), "moved the former store aside");
-        swarm_room::rename(&raft, &old)?;
+        swarm_disk::rename(&raft, &old)?;
     }
-    swarm_room::rename(&fresh, &raft)?;
-    remove_file(&raft.join(READY))
+    swarm_disk::rename(&staging, &raft)?;
+    remove_file(&raft.join(READY_MARKER))
 }
 
 /// Changes the addresses in `settings`. If the node listens on its advertised address, both change together.
-fn with_addresses(mut settings: Settings, addresses: &Addresses) -> Result<Settings> {
+fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Result<Settings> {
     let interfaces = interfaces();
     let old: std::net::SocketAddr =
         settings.advertise_addr.parse().context("advertised address")?;
@@ -118,8 +118,8 @@ fn with_addresses(mut settings: Settings, addresses: &Addresses) -> Result<Setti
         None => settings.listen_addr.parse().context("listen address")?,
     };
     if let Some(text) = &addresses.advertise {
-        let own_port = listen.port();
-        let any = std::net::SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), own_port);
+        let listen_port = listen.port();
+        let any = std::net::SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), listen_port);
         let new = address::advertised(Some(text), any, &interfaces)?;
         if listen.ip() == old.ip() && addresses.listen.is_none() {
             listen.set_ip(new.ip());
@@ -131,14 +131,14 @@ fn with_addresses(mut settings: Settings, addresses: &Addresses) -> Result<Setti
     }
     settings.listen_addr = listen.to_string();
     if addresses.advertise.is_some() || addresses.listen.is_some() {
-        settings.asked.advertise.clone_from(&settings.advertise_addr);
-        settings.asked.listen.clone_from(&settings.listen_addr);
+        settings.requested.advertise.clone_from(&settings.advertise_addr);
+        settings.requested.listen.clone_from(&settings.listen_addr);
     }
     settings.managers = vec![settings.advertise_addr.clone()];
     Ok(settings)
 }
 
-fn remove(path: &std::path::Path) -> Result<()> {
+fn remove_dir(path: &std::path::Path) -> Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
@@ -163,30 +163,31 @@ mod tests {
             data_path_addr: "192.0.2.1".into(),
             data_path_port: 4789,
             managers: vec!["192.0.2.1:2377".into(), "192.0.2.2:2377".into()],
-            asked: Default::default(),
+            requested: Default::default(),
             flags: Default::default(),
         }
     }
 
     #[test]
-    fn a_new_address_takes_the_place_of_the_old_one_everywhere() {
-        let addresses = Addresses { listen: None, advertise: Some("198.51.100.9".into()) };
-        let it = with_addresses(settings(), &addresses).unwrap();
-        assert_eq!(it.advertise_addr, "198.51.100.9:2377");
+    fn new_advertise_address_updates_all_settings() {
+        let addresses = AddressOverrides { listen: None, advertise: Some("198.51.100.9".into()) };
+        let updated = with_addresses(settings(), &addresses).unwrap();
+        assert_eq!(updated.advertise_addr, "198.51.100.9:2377");
         assert_eq!(
-            (it.listen_addr.as_str(), it.data_path_addr.as_str()),
+            (updated.listen_addr.as_str(), updated.data_path_addr.as_str()),
             ("198.51.100.9:2377", "198.51.100.9")
         );
-        assert_eq!(it.managers, ["198.51.100.9:2377"]);
-        let it = with_addresses(settings(), &Addresses::default()).unwrap();
-        assert_eq!(it.advertise_addr, "192.0.2.1:2377");
-        assert_eq!(it.managers, ["192.0.2.1:2377"]);
+        assert_eq!(updated.managers, ["198.51.100.9:2377"]);
+        let updated = with_addresses(settings(), &AddressOverrides::default()).unwrap();
+        assert_eq!(updated.advertise_addr, "192.0.2.1:2377");
+        assert_eq!(updated.managers, ["192.0.2.1:2377"]);
     }
 
     #[test]
-    fn a_node_without_a_cluster_has_nothing_to_make_one_from() {
+    fn fails_if_node_is_not_in_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let error = at_start(&StateDir::new(dir.path()), &Addresses::default()).unwrap_err();
+        let error =
+            run_at_startup(&StateDir::new(dir.path()), &AddressOverrides::default()).unwrap_err();
         assert!(error.to_string().contains("this node is in no cluster"), "{error}");
     }
 }

@@ -10,11 +10,11 @@ use crate::args::{Args, InspectArgs};
 use crate::state::StateDir;
 
 /// Reads and checks the whole snapshot before it prints anything.
-pub fn run(args: &Args, wanted: &InspectArgs) -> Result<()> {
-    let here = StateDir::new(&args.state_dir);
-    let file = wanted.file.display().to_string();
-    let recovered = open_snapshot(&here, &wanted.file, wanted.key_file.as_deref())
+pub fn run(args: &Args, options: &InspectArgs) -> Result<()> {
+    let local = StateDir::new(&args.state_dir);
+    let file = options.file.display().to_string();
+    let recovered = open_snapshot(&local, &options.file, options.key_file.as_deref())
         .with_context(|| file.clone())?;
-    let text = describe(&recovered, &file, wanted.json);
+    let text = describe(&recovered, &file, options.json);
     Ok(io::stdout().write_all(text.as_bytes())?)
 }

@@ -8,47 +8,47 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
 /// Reads a key from `file` if one is given, else as a line that is not shown.
-pub fn key(what: &str, file: Option<&Path>) -> Result<Zeroizing<String>> {
+pub fn read_key(label: &str, file: Option<&Path>) -> Result<Zeroizing<String>> {
     if let Some(file) = file {
         let text = std::fs::read_to_string(file);
         return text.map(Zeroizing::new).with_context(|| format!("cannot read {}", file.display()));
     }
     let terminal = io::stdin().is_terminal();
     let line = if terminal {
-        write!(io::stderr(), "{what}: ")?;
-        line_without_echo()?
+        write!(io::stderr(), "{label}: ")?;
+        read_line_no_echo()?
     } else {
-        line()?
+        read_line()?
     };
     if line.trim().is_empty() {
-        bail!("the {what} is needed: give it with --key-file or on standard input");
+        bail!("the {label} is needed: give it with --key-file or on standard input");
     }
     Ok(line)
 }
 
 /// Asks for confirmation. An error if there is no terminal.
-pub fn agreed(question: &str) -> Result<bool> {
+pub fn confirm(question: &str) -> Result<bool> {
     if !io::stdin().is_terminal() {
         bail!("nobody is here to be asked: look at it with --dry-run, then give --yes");
     }
     write!(io::stderr(), "{question} [y/N] ")?;
-    Ok(matches!(line()?.trim(), "y" | "Y" | "yes"))
+    Ok(matches!(read_line()?.trim(), "y" | "Y" | "yes"))
 }
 
-fn line() -> io::Result<Zeroizing<String>> {
+fn read_line() -> io::Result<Zeroizing<String>> {
     let mut line = Zeroizing::new(String::new());
     io::stdin().lock().read_line(&mut line)?;
     Ok(line)
 }
 
-fn line_without_echo() -> Result<Zeroizing<String>> {
+fn read_line_no_echo() -> Result<Zeroizing<String>> {
     let stdin = io::stdin();
-    let before = tcgetattr(&stdin)?;
-    let mut silent = before.clone();
+    let original = tcgetattr(&stdin)?;
+    let mut silent = original.clone();
     silent.local_flags.remove(LocalFlags::ECHO);
     tcsetattr(&stdin, SetArg::TCSAFLUSH, &silent)?;
-    let read = line();
-    tcsetattr(&stdin, SetArg::TCSAFLUSH, &before)?;
+    let result = read_line();
+    tcsetattr(&stdin, SetArg::TCSAFLUSH, &original)?;
     writeln!(io::stderr())?;
-    Ok(read?)
+    Ok(result?)
 }

@@ -7,27 +7,31 @@ use anyhow::{Context, Result, bail};
 use swarm_ca::{RecoveryKey, UnlockKey};
 use swarm_manager::backup::recovery::{RecoveredState, RecoveryError};
 
-use super::{beside, copy_tree, lock_state_folder};
+use super::{copy_tree, lock_state_dir, sibling_path};
 use crate::args::RecoverArgs;
 use crate::recover::prompt;
-use crate::state::{CLUSTER_FOLDER, StateDir};
+use crate::state::{CLUSTER_DIR, StateDir};
 
 /// Reads the source that is named, with keys from `here`, from a file, or as typed.
-pub fn read(here: &StateDir, wanted: &RecoverArgs) -> Result<RecoveredState> {
-    let from = &wanted.from;
-    let found = fs::metadata(from).with_context(|| format!("cannot read {}", from.display()))?;
-    let read = if found.is_dir() {
-        folder(here, from, wanted.key_file.as_deref())
+pub fn read(local: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
+    let from = &options.from;
+    let metadata = fs::metadata(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let result = if metadata.is_dir() {
+        read_state_dir(local, from, options.key_file.as_deref())
     } else {
-        snapshot(here, from, wanted.key_file.as_deref())
+        read_snapshot(local, from, options.key_file.as_deref())
     };
-    read.with_context(|| from.display().to_string())
+    result.with_context(|| from.display().to_string())
 }
 
 /// A snapshot: with the key that this node remembers, if that is the one, else with one that is given.
-pub fn snapshot(here: &StateDir, file: &Path, key_file: Option<&Path>) -> Result<RecoveredState> {
+pub fn read_snapshot(
+    local: &StateDir,
+    file: &Path,
+    key_file: Option<&Path>,
+) -> Result<RecoveredState> {
     if key_file.is_none()
-        && let Ok(Some(key)) = here.recovery_key()
+        && let Ok(Some(key)) = local.recovery_key()
     {
         match RecoveredState::from_snapshot(file, &key) {
             Err(RecoveryError::Archive(
@@ -36,35 +40,40 @@ pub fn snapshot(here: &StateDir, file: &Path, key_file: Option<&Path>) -> Result
             other => return Ok(other?),
         }
     }
-    let text = prompt::key("recovery key", key_file)?;
+    let text = prompt::read_key("recovery key", key_file)?;
     let key: RecoveryKey = text.parse()?;
     Ok(RecoveredState::from_snapshot(file, &key)?)
 }
 
 /// A manager's folder: the daemon's state folder, or the cluster's within it. Only a copy is opened.
-fn folder(here: &StateDir, from: &Path, key_file: Option<&Path>) -> Result<RecoveredState> {
-    let inner = from.join(CLUSTER_FOLDER);
+fn read_state_dir(
+    local: &StateDir,
+    from: &Path,
+    key_file: Option<&Path>,
+) -> Result<RecoveredState> {
+    let inner = from.join(CLUSTER_DIR);
     let root = if inner.is_dir() { inner } else { from.to_owned() };
-    let there = StateDir::at(root.clone());
-    if !there.raft().is_dir() {
+    let source = StateDir::at(root.clone());
+    if !source.raft().is_dir() {
         bail!("it holds no manager's state: give the state folder of a manager, or a snapshot");
     }
     // This node's own folder is locked already.
-    let parent = root.parent().filter(|p| !here.root().parent().is_some_and(|h| is_same(p, h)));
-    let _lock = parent.map(lock_state_folder).transpose()?;
-    if there.vault().is_locked()? {
-        let text = prompt::key("unlock key", key_file)?;
+    let parent =
+        root.parent().filter(|p| !local.root().parent().is_some_and(|h| is_same_path(p, h)));
+    let _lock = parent.map(lock_state_dir).transpose()?;
+    if source.vault().is_locked()? {
+        let text = prompt::read_key("unlock key", key_file)?;
         let key: UnlockKey = text.parse()?;
-        there.vault().unlock(&key).context("swarm could not be unlocked")?;
+        source.vault().unlock(&key).context("swarm could not be unlocked")?;
     }
-    let data_keys = there.known_data_keys()?.context("the keys of its store are missing")?;
-    let copy = TemporaryCopy(beside(here.root(), "reading"));
+    let data_keys = source.existing_data_keys()?.context("the keys of its store are missing")?;
+    let copy = TemporaryCopy(sibling_path(local.root(), "reading"));
     let _ = fs::remove_dir_all(&copy.0);
-    copy_tree(&there.raft(), &copy.0)?;
-    Ok(RecoveredState::from_folder(&copy.0, &data_keys)?)
+    copy_tree(&source.raft(), &copy.0)?;
+    Ok(RecoveredState::from_dir(&copy.0, &data_keys)?)
 }
 
-fn is_same(a: &Path, b: &Path) -> bool {
+fn is_same_path(a: &Path, b: &Path) -> bool {
     matches!((a.canonicalize(), b.canonicalize()), (Ok(a), Ok(b)) if a == b)
 }
 

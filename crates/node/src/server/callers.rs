@@ -9,10 +9,10 @@ use swarm_ca::Caller as Identity;
 use tonic::codegen::http::Request;
 
 /// Calls that keep a node's session alive.
-const SESSION_CALLS: &str = "/swarm.v1.Dispatcher/";
+const SESSION_PATH_PREFIX: &str = "/swarm.v1.Dispatcher/";
 
 /// Returns the budget owner for a client certificate. On a read-only port every role is read-only.
-pub fn of_client(client: &ApiClient, is_read_only_port: bool) -> Caller {
+pub fn client_caller(client: &ApiClient, is_read_only_port: bool) -> Caller {
     let tier = match client.role() {
         ClientRole::Admin if !is_read_only_port => Tier::Admin,
         ClientRole::Operator if !is_read_only_port => Tier::Operator,
@@ -22,7 +22,7 @@ pub fn of_client(client: &ApiClient, is_read_only_port: bool) -> Caller {
 }
 
 /// Returns the budget owner for a connection on the cluster port.
-pub fn of_peer(identity: &Identity, remote: SocketAddr, session: &SessionState) -> Caller {
+pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionState) -> Caller {
     let Identity::Node { node_id, role, .. } = identity else {
         return Caller::address(Tier::Anonymous, remote.ip());
     };
@@ -45,7 +45,7 @@ pub enum Owner {
 }
 
 /// Returns the owner of `request`, which arrived from `peer`, and removes the header that names it.
-pub fn of_request<B>(identity: &Identity, peer: Caller, request: &mut Request<B>) -> Owner {
+pub fn request_owner<B>(identity: &Identity, peer: Caller, request: &mut Request<B>) -> Owner {
     let header = request.headers_mut().remove(CALLER_HEADER);
     let Identity::Node { node_id, .. } = identity else { return Owner::Peer(peer) };
     let header = header.filter(|_| peer.tier == Tier::Manager);
@@ -53,7 +53,7 @@ pub fn of_request<B>(identity: &Identity, peer: Caller, request: &mut Request<B>
         return Owner::Forwarded(caller);
     }
     // Users can make a node open streams, for example for logs. Those must not use up the budget of its heartbeats.
-    if request.uri().path().starts_with(SESSION_CALLS) {
+    if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
         return Owner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
     Owner::Peer(peer)
@@ -75,14 +75,14 @@ mod tests {
         let identity = role.map_or(Identity::Anonymous, node);
         let mut request = Request::builder().uri(path).body(()).unwrap();
         Caller::new(Tier::ReadOnly, "client v").write_header(request.headers_mut());
-        let peer = of_peer(&identity, "10.0.0.9:1".parse().unwrap(), &session);
-        let owner = of_request(&identity, peer, &mut request);
+        let peer = peer_caller(&identity, "10.0.0.9:1".parse().unwrap(), &session);
+        let owner = request_owner(&identity, peer, &mut request);
         assert!(request.headers().is_empty());
         owner
     }
 
     #[test]
-    fn only_a_current_manager_can_charge_a_request_to_another_caller() {
+    fn only_current_manager_can_charge_another_caller() {
         let (manager, worker) = (Some(NodeRole::Manager), Some(NodeRole::Worker));
         let viewer = Caller::new(Tier::ReadOnly, "client v via node m1");
         assert_eq!(owner("m1", manager, "/x"), Owner::Forwarded(viewer));

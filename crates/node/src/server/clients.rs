@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarm_agent::session_state::SessionState;
 use swarm_budget::Account;
 use swarm_ca::{Caller, ClientConnection, ClientInfo};
-use swarm_manager::identity::authorize::audience;
+use swarm_manager::identity::authorize::required_role;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -27,7 +27,7 @@ const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(10), timeout: Duration::from_secs(10) };
 
 /// An authenticated gRPC connection of a client.
-pub struct Accepted {
+pub struct AcceptedConnection {
     pub stream: ClientConnection,
     pub account: Account,
     /// Cancelled when the connection loses its permit.
@@ -36,24 +36,28 @@ pub struct Accepted {
 
 /// All services of this node, for clients.
 #[derive(Clone)]
-pub struct Calls {
+pub struct ClientService {
     pub router: Router,
     /// What the managers say.
     pub session: watch::Receiver<SessionState>,
 }
 
-impl Calls {
+impl ClientService {
     /// Answers on the connections that are `accepted`, until cancelled.
-    pub async fn serve(self, mut accepted: mpsc::Receiver<Accepted>, cancel: CancellationToken) {
+    pub async fn serve(
+        self,
+        mut accepted: mpsc::Receiver<AcceptedConnection>,
+        cancel: CancellationToken,
+    ) {
         let connections = TaskTracker::new();
         while let Some(Some(next)) = cancel.run_until_cancelled(accepted.recv()).await {
-            let Accepted { stream, account, evicted } = next;
-            let (info, calls) = (stream.connect_info(), self.clone());
+            let AcceptedConnection { stream, account, evicted } = next;
+            let (info, service) = (stream.connect_info(), self.clone());
             let (keepalive, cancel) = (Some(KEEPALIVE), cancel.clone());
             let http2 = Http2 { account: account.clone(), keepalive, cancel };
             let serving = http2.serve(stream, move |mut request| {
                 request.extensions_mut().insert(info.clone());
-                grpc::call(account.clone(), calls.clone(), request)
+                grpc::call(account.clone(), service.clone(), request)
             });
             connections.spawn(evicted.run_until_cancelled_owned(serving));
         }
@@ -62,26 +66,26 @@ impl Calls {
     }
 
     /// Refuses what is not for this client, and puts into the request who asks.
-    fn admit(&self, request: &mut Request<Body>) -> Result<(), Status> {
-        let gone = || Status::permission_denied("this client was removed from the swarm");
-        let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(gone)?;
+    fn authorize(&self, request: &mut Request<Body>) -> Result<(), Status> {
+        let revoked = || Status::permission_denied("this client was removed from the swarm");
+        let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(revoked)?;
         let client = self.session.borrow().client(|client| client.digest == info.digest).cloned();
-        let client = client.ok_or_else(gone)?;
+        let client = client.ok_or_else(revoked)?;
         let caller = Caller::Client { client_id: client.id.clone() };
         request.extensions_mut().insert(caller);
         let connection = TcpConnectInfo { local_addr: None, remote_addr: info.remote };
         request.extensions_mut().insert(connection);
         let path = request.uri().path();
-        if !self.router.is_own(path) {
+        if !self.router.is_local(path) {
             return Ok(());
         }
         let unknown = || Status::unimplemented(format!("there is no call {path} here"));
-        let verdict = audience(path).ok_or_else(unknown)?.admit(&client, path);
-        verdict.inspect_err(|denial| self.router.audit_denial(request, denial))
+        let result = required_role(path).ok_or_else(unknown)?.check_client(&client, path);
+        result.inspect_err(|denial| self.router.audit_denial(request, denial))
     }
 }
 
-impl Service<Request<Body>> for Calls {
+impl Service<Request<Body>> for ClientService {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = <Router as Service<Request<Body>>>::Future;
@@ -91,7 +95,7 @@ impl Service<Request<Body>> for Calls {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        match self.admit(&mut request) {
+        match self.authorize(&mut request) {
             Ok(()) => self.router.call(request),
             Err(status) => Box::pin(ready(Ok(status.into_http()))),
         }

@@ -17,16 +17,16 @@ use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
-use super::ACCEPT_PAUSE;
+use super::ACCEPT_RETRY_DELAY;
 use super::callers::{self, Owner};
 use super::connection::{Admission, ConnectionInfo, LimitedConnection};
 use super::grpc::{self, Http2, Keepalive};
 use super::router::Router;
 
 /// Concurrent handshakes: enough for a cluster whose nodes all reconnect at once.
-const HANDSHAKES_MAX: usize = 512;
+const MAX_HANDSHAKES: usize = 512;
 /// Concurrent handshakes from one address.
-const HANDSHAKES_PER_ADDRESS: usize = 128;
+const MAX_HANDSHAKES_PER_ADDRESS: usize = 128;
 /// Streams to an unreachable node must fail within seconds.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(4) };
@@ -59,7 +59,7 @@ impl ClusterPort {
     pub async fn serve(self, listener: TcpListener) {
         let (port, connections) = (Arc::new(self), TaskTracker::new());
         let handshakes =
-            port.budgets.connection_limit("handshake", HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS);
+            port.budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
         while let Some(accepted) = port.cancel.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((tcp, remote)) => {
@@ -68,7 +68,7 @@ impl ClusterPort {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "could not accept a connection from another node");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -83,7 +83,7 @@ impl ClusterPort {
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
         // The connection outlives changes of the manager list, so its settings follow the certificate. Requests check the list.
-        let peer = callers::of_peer(info.caller(), remote, &SessionState::default());
+        let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
         let account = self.budgets.account(peer);
         let http2 = Http2 { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
         let serving = http2.serve(connection, move |request| self.handle(&info, request));
@@ -113,7 +113,7 @@ impl ClusterPort {
     }
 
     fn peer(&self, info: &ConnectionInfo) -> Caller {
-        callers::of_peer(info.caller(), info.remote(), &self.session.borrow())
+        callers::peer_caller(info.caller(), info.remote(), &self.session.borrow())
     }
 
     fn handle(
@@ -123,7 +123,7 @@ impl ClusterPort {
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
         request.extensions_mut().insert(info.clone());
         let router = self.router.lock().clone();
-        match callers::of_request(info.caller(), self.peer(info), &mut request) {
+        match callers::request_owner(info.caller(), self.peer(info), &mut request) {
             Owner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
                 // A manager opens such connections for its users. Their budgets limit the number.
                 info.release_permit();

@@ -21,13 +21,13 @@ use tonic::codegen::http::Extensions;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// Connections without a certificate: enough for all nodes of a cluster that join or come back at once.
-const ANONYMOUS_MAX: usize = 512;
+const MAX_ANONYMOUS: usize = 512;
 /// Connections without a certificate from one address, behind which may be a whole site.
-const ANONYMOUS_PER_ADDRESS: usize = 64;
+const MAX_ANONYMOUS_PER_ADDRESS: usize = 64;
 /// Connections of one node. Those that a manager opens for its users do not count.
-const PER_NODE: usize = 1024;
+const MAX_PER_NODE: usize = 1024;
 /// A connection without a request ends after this time: nobody connects without a question.
-const FIRST_REQUEST: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection without a certificate ends after this time, in which a node gets one.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -41,8 +41,12 @@ pub struct Admission {
 impl Admission {
     pub fn new(budgets: &Budgets) -> Self {
         Self {
-            anonymous: budgets.connection_limit("anonymous", ANONYMOUS_MAX, ANONYMOUS_PER_ADDRESS),
-            nodes: budgets.connection_limit("node", usize::MAX, PER_NODE),
+            anonymous: budgets.connection_limit(
+                "anonymous",
+                MAX_ANONYMOUS,
+                MAX_ANONYMOUS_PER_ADDRESS,
+            ),
+            nodes: budgets.connection_limit("node", usize::MAX, MAX_PER_NODE),
         }
     }
 
@@ -93,28 +97,28 @@ impl ConnectionInfo {
 
     /// Stops counting the connection towards its peer's limit.
     pub fn release_permit(&self) {
-        self.activity.note_request();
+        self.activity.mark_busy();
         self.permit.lock().take();
     }
 
     /// Notes a request, and puts into it who asks and from where. A node keeps its connection for the next request; for all
     /// others the answer's end is noted when what this returns is dropped.
-    pub fn describe_in(self, extensions: &mut Extensions) -> Option<Answering> {
-        self.activity.note_request();
+    pub fn start_request(self, extensions: &mut Extensions) -> Option<RequestGuard> {
+        self.activity.mark_busy();
         let remote_addr = Some(self.remote);
         extensions.insert(TcpConnectInfo { local_addr: None, remote_addr });
         let is_node = matches!(self.caller, Caller::Node { .. });
         extensions.insert(self.caller);
-        (!is_node).then_some(Answering(self.activity))
+        (!is_node).then_some(RequestGuard(self.activity))
     }
 }
 
 /// A request that is being answered.
-pub struct Answering(Activity);
+pub struct RequestGuard(Activity);
 
-impl Drop for Answering {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.0.note_answered();
+        self.0.mark_idle();
     }
 }
 
@@ -124,15 +128,15 @@ struct Expiry {
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Option<Pin<Box<Sleep>>>,
     /// What is left of the lifetime after the time for the first request; `None` if there is no limit.
-    rest: Option<Duration>,
+    remaining: Option<Duration>,
 }
 
 impl Expiry {
     fn new(activity: Activity, lifetime: Option<Duration>) -> Self {
-        let timer = Some(Box::pin(tokio::time::sleep(FIRST_REQUEST)));
+        let timer = Some(Box::pin(tokio::time::sleep(FIRST_REQUEST_TIMEOUT)));
         let evicted = Box::pin(activity.evicted.clone().cancelled_owned());
-        let rest = lifetime.map(|lifetime| lifetime.saturating_sub(FIRST_REQUEST));
-        Self { activity, evicted, timer, rest }
+        let remaining = lifetime.map(|lifetime| lifetime.saturating_sub(FIRST_REQUEST_TIMEOUT));
+        Self { activity, evicted, timer, remaining }
     }
 
     /// Ready once the connection must end.
@@ -145,11 +149,11 @@ impl Expiry {
             if !self.activity.has_requested() {
                 return Poll::Ready(());
             }
-            match self.rest.take() {
+            match self.remaining.take() {
                 Some(Duration::ZERO) => return Poll::Ready(()),
-                Some(rest) => {
-                    timer.as_mut().reset(Instant::now() + rest);
-                    self.rest = Some(Duration::ZERO);
+                Some(remaining) => {
+                    timer.as_mut().reset(Instant::now() + remaining);
+                    self.remaining = Some(Duration::ZERO);
                 }
                 None => self.timer = None,
             }
@@ -211,19 +215,19 @@ mod tests {
 
     /// Seconds after which a connection ends.
     async fn seconds_open(has_requested: bool, lifetime: Option<Duration>) -> Option<u64> {
-        let begun = Instant::now();
+        let start = Instant::now();
         let activity = Activity::default();
         if has_requested {
-            activity.note_request();
+            activity.mark_busy();
         }
         let mut expiry = Expiry::new(activity, lifetime);
         let expired = poll_fn(|cx| expiry.poll_expired(cx));
         let expired = tokio::time::timeout(Duration::from_secs(3600), expired).await;
-        expired.ok().map(|()| begun.elapsed().as_secs())
+        expired.ok().map(|()| start.elapsed().as_secs())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_asks_nothing_ends_soon_and_one_without_certificate_later() {
+    async fn expires_idle_and_anonymous_connections() {
         assert_eq!(seconds_open(false, None).await, Some(10));
         assert_eq!(seconds_open(false, Some(ANONYMOUS_LIFETIME)).await, Some(10));
         assert_eq!(seconds_open(true, Some(ANONYMOUS_LIFETIME)).await, Some(60));
@@ -231,14 +235,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_ends_when_another_one_has_got_its_permit() {
+    async fn expires_when_permit_is_evicted() {
         let activity = Activity::default();
         let mut expiry = Expiry::new(activity.clone(), None);
         let expired = tokio::spawn(async move { poll_fn(|cx| expiry.poll_expired(cx)).await });
         tokio::task::yield_now().await;
         activity.evicted.cancel();
-        let begun = Instant::now();
+        let start = Instant::now();
         expired.await.unwrap();
-        assert!(begun.elapsed() < FIRST_REQUEST);
+        assert!(start.elapsed() < FIRST_REQUEST_TIMEOUT);
     }
 }

@@ -17,7 +17,8 @@ use tonic::codegen::http::Request;
 
 const PACKAGE: &str = ".swarm.v1";
 /// The services whose requests can be large. Each method takes one message named `METHODRequest`.
-const SERVICES: [&str; 7] = ["Audit", "Control", "Dispatcher", "Guests", "Logs", "Usage", "Watch"];
+const SERVICES: [&str; 7] =
+    ["Audit", "Control", "Dispatcher", "Attachments", "Logs", "Usage", "Watch"];
 /// Bytes before each gRPC message: a compression flag and a big-endian length.
 const PREFIX_LEN: usize = 5;
 /// Maximum nesting of messages.
@@ -27,7 +28,7 @@ const HEADER_BYTES: usize = 24;
 /// Bytes of the largest scalar.
 const SCALAR_BYTES: usize = 8;
 /// A growing `Vec` doubles its capacity.
-const GROWTH: usize = 2;
+const GROWTH_FACTOR: usize = 2;
 
 /// Message descriptors by their full names.
 type Descriptors = HashMap<String, DescriptorProto>;
@@ -39,7 +40,7 @@ static SCHEMA: LazyLock<HashMap<String, HashMap<usize, Field>>> = LazyLock::new(
     let mut schema = HashMap::new();
     for (name, message) in &descriptors {
         let fields = message.field.iter();
-        let fields = fields.map(|field| (field.number() as usize, Field::of(&descriptors, field)));
+        let fields = fields.map(|field| (field.number() as usize, Field::new(&descriptors, field)));
         schema.insert(name.clone(), fields.collect());
     }
     schema
@@ -55,11 +56,11 @@ struct Field {
 }
 
 impl Field {
-    fn of(descriptors: &Descriptors, field: &FieldDescriptorProto) -> Self {
+    fn new(descriptors: &Descriptors, field: &FieldDescriptorProto) -> Self {
         let is_repeated = field.label() == Label::Repeated;
         let bytes = if is_repeated { value_size(descriptors, field, MAX_DEPTH) } else { 0 };
         Self {
-            element_bytes: GROWTH * bytes,
+            element_bytes: GROWTH_FACTOR * bytes,
             is_packed: !matches!(field.r#type(), Type::Message | Type::String | Type::Bytes),
             type_name: field.type_name().to_owned(),
         }
@@ -159,7 +160,7 @@ pub async fn reserve(
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use swarm_api::{ChangeServicesRequest, CreateServiceRequest, ServiceSpec};
+    use swarm_api::{BatchUpdateServicesRequest, CreateServiceRequest, ServiceSpec};
     use swarm_budget::{Budgets, Caller};
     use tonic::Code;
 
@@ -171,16 +172,16 @@ mod tests {
 
     /// Sends an operator's `ChangeServices` request, and returns the body that its handler gets.
     async fn send(body: Vec<u8>) -> Result<Vec<u8>, Code> {
-        let budgets = Budgets::on(tokio::runtime::Handle::current());
+        let budgets = Budgets::with_runtime(tokio::runtime::Handle::current());
         let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
-        let request = Request::builder().uri("/swarm.v1.Control/ChangeServices");
+        let request = Request::builder().uri("/swarm.v1.Control/BatchUpdateServices");
         let request = request.body(Body::new(Full::new(Bytes::from(body)))).unwrap();
         let (request, _) = reserve(&account, request).await.map_err(|status| status.code())?;
         Ok(read_message(request.into_body()).await.unwrap())
     }
 
     #[test]
-    fn every_method_of_the_checked_services_has_a_descriptor() {
+    fn all_checked_methods_have_descriptors() {
         for call in swarm_api::rpc::all() {
             let is_checked = SERVICES.contains(&call.service.as_str());
             assert_eq!(request_fields(&call.path).is_some(), is_checked, "{}", call.path);
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_request_that_decodes_to_gigabytes_exceeds_the_budget() {
+    async fn rejects_small_request_that_decodes_to_gigabytes() {
         let empty_services = [0x12_u8, 0].repeat(1_000_000);
         assert_eq!(send(framed(&empty_services)).await, Err(Code::ResourceExhausted));
         // The decoder would read a second message too, and an element that overruns its parent.
@@ -198,14 +199,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_stack_fits_in_the_budget() {
+    async fn large_stack_fits_in_budget() {
         let mut spec = ServiceSpec { priority: -1, ..ServiceSpec::default() };
         let container = spec.task.get_or_insert_default().container.get_or_insert_default();
         container.env = vec!["A=1".to_owned(); 100];
         container.mounts = vec![swarm_api::Mount::default(); 20];
         container.labels.insert("a".into(), "b".into());
         let service = CreateServiceRequest { spec: Some(spec), registry_auth: None };
-        let request = ChangeServicesRequest { created: vec![service; 500], ..Default::default() };
+        let request =
+            BatchUpdateServicesRequest { creations: vec![service; 500], ..Default::default() };
         let body = framed(&request.encode_to_vec());
         assert_eq!(send(body.clone()).await, Ok(body));
     }

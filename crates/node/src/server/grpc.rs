@@ -25,7 +25,7 @@ use tower::{Service, ServiceExt};
 use super::decoded_size;
 
 /// Requests still in progress this long after shutdown began are aborted.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A join needs one stream.
 const ANONYMOUS_STREAMS: u32 = 4;
 /// Largest header list of an anonymous request, in bytes.
@@ -74,7 +74,7 @@ impl Http2 {
             let mut result = cancel.run_until_cancelled(connection.as_mut()).await;
             if result.is_none() {
                 connection.as_mut().graceful_shutdown();
-                result = timeout(DRAIN, connection).await.ok();
+                result = timeout(DRAIN_TIMEOUT, connection).await.ok();
             }
             if let Some(Err(error)) = result {
                 tracing::debug!(%error, "a gRPC connection failed");

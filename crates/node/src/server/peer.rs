@@ -30,14 +30,14 @@ impl Peer {
 }
 
 /// Finds out who has connected.
-pub async fn of(engine: &Engine, stream: &UnixStream) -> Peer {
+pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     let host = Peer { container: None, access: DockerSocket::Full };
     // None, or 0, is a process outside of this daemon's PID namespace. Those of its containers are inside.
     let pid = stream.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0);
     let Some(pid) = pid else { return host };
-    match engine.container_of(pid).await {
+    match engine.find_by_pid(pid).await {
         // This is asked after the id was used.
-        Ok(None) if !has_ended(stream) => host,
+        Ok(None) if !has_exited(stream) => host,
         Ok(Some(container)) => Peer { access: access(&container), container: Some(container.id) },
         Ok(None) | Err(_) => Peer { container: None, access: DockerSocket::Off },
     }
@@ -45,7 +45,7 @@ pub async fn of(engine: &Engine, stream: &UnixStream) -> Peer {
 
 /// Whether the process that has connected has ended. Others may have the connection from it, and another one its id, so nothing
 /// that is known by the id holds for them.
-fn has_ended(stream: impl AsFd) -> bool {
+fn has_exited(stream: impl AsFd) -> bool {
     let process = match getsockopt(&stream, sockopt::PeerPidfd) {
         Ok(process) => process,
         // Linux before 6.5 does not know.
@@ -53,14 +53,16 @@ fn has_ended(stream: impl AsFd) -> bool {
         Err(_) => return true,
     };
     // It can be read from its end on.
-    let mut ended = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
-    poll(&mut ended, PollTimeout::ZERO) != Ok(0)
+    let mut fds = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
+    poll(&mut fds, PollTimeout::ZERO) != Ok(0)
 }
 
 /// Containers that may do everything have no word for it.
 fn access(container: &ContainerState) -> DockerSocket {
-    let word = container.labels().get(docker_socket::LABEL);
-    word.map_or(DockerSocket::Full, |word| docker_socket::parse(word).unwrap_or(DockerSocket::Off))
+    let label = container.labels().get(docker_socket::LABEL);
+    label.map_or(DockerSocket::Full, |label| {
+        docker_socket::parse(label).unwrap_or(DockerSocket::Off)
+    })
 }
 
 #[cfg(test)]
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_outlives_the_process_that_has_made_it() {
+    fn detects_exit_of_connected_process() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
@@ -84,7 +86,7 @@ mod tests {
             .spawn()
             .unwrap();
         let (stream, _) = listener.accept().unwrap();
-        assert!(!has_ended(&stream));
+        assert!(!has_exited(&stream));
         client.kill().unwrap();
         // It is a zombie until it is waited for.
         nix::sys::wait::waitid(
@@ -92,8 +94,8 @@ mod tests {
             nix::sys::wait::WaitPidFlag::WEXITED | nix::sys::wait::WaitPidFlag::WNOWAIT,
         )
         .unwrap();
-        assert!(has_ended(&stream));
+        assert!(has_exited(&stream));
         client.wait().unwrap();
-        assert!(has_ended(&stream));
+        assert!(has_exited(&stream));
     }
 }

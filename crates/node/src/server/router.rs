@@ -10,7 +10,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use swarm_manager::identity::authorize::{Audience, audience};
+use swarm_manager::identity::authorize::{RequiredRole, required_role};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
@@ -21,9 +21,9 @@ use tower::{Service, ServiceExt};
 
 use crate::audit::NodeAudit;
 use crate::server::connection::ConnectionInfo;
-use crate::server::tally::{Tally, known};
+use crate::server::rpc_metrics::{RpcMetrics, normalize_path};
 
-const NODE_CONTROL: &str = "/swarm.v1.NodeControl/";
+const NODE_CONTROL_PREFIX: &str = "/swarm.v1.NodeControl/";
 
 /// The routes of the manager on this node. Clones share them.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl ManagerRoutes {
     }
 
     /// As [`Self::clear`], but with a code that tells clients to try again soon.
-    pub fn clear_for_now(&self, reason: &str) {
+    pub fn set_unavailable(&self, reason: &str) {
         self.0.store(Arc::new(Target::Absent(Status::unavailable(reason))));
     }
 
@@ -68,10 +68,10 @@ impl ManagerRoutes {
 /// The services of one listener.
 #[derive(Clone)]
 pub struct Router {
-    own: Routes,
-    own_prefixes: Arc<[&'static str]>,
+    local: Routes,
+    local_prefixes: Arc<[&'static str]>,
     manager: ManagerRoutes,
-    tally: Tally,
+    metrics: RpcMetrics,
     /// The daemon's main runtime.
     runtime: Handle,
     audit: Option<NodeAudit>,
@@ -80,18 +80,25 @@ pub struct Router {
 impl Router {
     /// Sends calls whose path starts with one of `own_prefixes` to `own`, all others to the manager. Must be called on
     /// the daemon's main runtime.
-    pub fn new(own: Routes, own_prefixes: &[&'static str], manager: ManagerRoutes) -> Self {
-        let (tally, runtime) = (Tally::default(), Handle::current());
-        Self { own, own_prefixes: own_prefixes.into(), manager, tally, runtime, audit: None }
+    pub fn new(local: Routes, local_prefixes: &[&'static str], manager: ManagerRoutes) -> Self {
+        let (metrics, runtime) = (RpcMetrics::default(), Handle::current());
+        Self {
+            local,
+            local_prefixes: local_prefixes.into(),
+            manager,
+            metrics,
+            runtime,
+            audit: None,
+        }
     }
 
     /// Has `tally` count all calls.
-    pub fn counted_by(self, tally: Tally) -> Self {
-        Self { tally, ..self }
+    pub fn with_metrics(self, metrics: RpcMetrics) -> Self {
+        Self { metrics, ..self }
     }
 
     /// Audits the calls to the node's own services. The manager audits its calls itself.
-    pub fn audited_by(self, audit: NodeAudit) -> Self {
+    pub fn with_audit(self, audit: NodeAudit) -> Self {
         Self { audit: Some(audit), ..self }
     }
 
@@ -103,8 +110,8 @@ impl Router {
     }
 
     /// Whether the call at `path` is the node's own, and not the manager's.
-    pub fn is_own(&self, path: &str) -> bool {
-        self.own_prefixes.iter().any(|prefix| path.starts_with(prefix))
+    pub fn is_local(&self, path: &str) -> bool {
+        self.local_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
 
@@ -119,24 +126,24 @@ impl Service<Request<Body>> for Router {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions_mut().remove::<ConnectionInfo>();
-        let answering = connection.and_then(|c| c.describe_in(request.extensions_mut()));
-        let (target, audit) = if self.is_own(request.uri().path()) {
-            (Ok(self.own.clone()), self.audit.clone())
+        let guard = connection.and_then(|c| c.start_request(request.extensions_mut()));
+        let (target, audit) = if self.is_local(request.uri().path()) {
+            (Ok(self.local.clone()), self.audit.clone())
         } else {
             (self.manager.get(), None)
         };
-        let (tally, path, begun) =
-            (self.tally.clone(), known(request.uri().path()), Instant::now());
+        let (metrics, path, start) =
+            (self.metrics.clone(), normalize_path(request.uri().path()), Instant::now());
         // Calls such as `Init` and `Join` spawn the tasks of the agent and the manager, which must not run on an API pool.
-        let is_membership_call =
-            path.starts_with(NODE_CONTROL) && audience(path) == Some(Audience::Host);
+        let is_membership_call = path.starts_with(NODE_CONTROL_PREFIX)
+            && required_role(path) == Some(RequiredRole::Host);
         let runtime = is_membership_call.then(|| self.runtime.clone());
         Box::pin(async move {
             let event = match audit {
                 Some(audit) => audit.begin(&mut request).await,
                 None => None,
             };
-            let answer = match (target, runtime) {
+            let response = match (target, runtime) {
                 (Ok(routes), None) => routes.oneshot(request).await?,
                 (Ok(routes), Some(runtime)) => {
                     match AbortOnDropHandle::new(runtime.spawn(routes.oneshot(request))).await {
@@ -147,13 +154,13 @@ impl Service<Request<Body>> for Router {
                 (Err(status), _) => status.into_http(),
             };
             if let Some(event) = event {
-                event.finish(&answer);
+                event.finish(&response);
             }
-            tally.note(path, &answer, begun.elapsed());
-            let Some(answering) = answering else { return Ok(answer) };
-            Ok(answer.map(|body| {
+            metrics.record(path, &response, start.elapsed());
+            let Some(guard) = guard else { return Ok(response) };
+            Ok(response.map(|body| {
                 Body::new(body.map_frame(move |frame| {
-                    let _until_sent = &answering;
+                    let _until_sent = &guard;
                     frame
                 }))
             }))

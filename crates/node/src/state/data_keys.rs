@@ -33,33 +33,33 @@ impl DataKeyFile {
             let keys = DataKeys::from_bytes(keys)?;
             Some(Self { epoch: u64::from_le_bytes(*epoch), keys })
         });
-        let text = || format!("{FILE}: {} bytes are no number and keys", bytes.len());
-        parsed.map(Some).ok_or_else(|| VaultError::Damaged(text()))
+        let message = || format!("{FILE}: {} bytes are no number and keys", bytes.len());
+        parsed.map(Some).ok_or_else(|| VaultError::Corrupt(message()))
     }
 
     /// Makes the file with a first key.
     pub fn create(vault: &Vault) -> Result<Self, VaultError> {
-        let file = Self { epoch: 0, keys: (*fresh()?).into() };
+        let file = Self { epoch: 0, keys: (*generate_key()?).into() };
         file.write(vault)?;
         Ok(file)
     }
 
     /// Returns the key that the store must be encrypted with anew, after adding it to the file if it is new. `None` if the
     /// only key is of `epoch` or newer.
-    pub fn next(self, vault: &Vault, epoch: u64) -> Result<Option<DataKey>, VaultError> {
+    pub fn start_rotation(self, vault: &Vault, epoch: u64) -> Result<Option<DataKey>, VaultError> {
         if self.keys.is_rotating() {
             return Ok(Some(self.keys.current()));
         }
         if self.epoch >= epoch {
             return Ok(None);
         }
-        let new = fresh()?;
+        let new = generate_key()?;
         Self { epoch, keys: self.keys.rotated(*new) }.write(vault)?;
         Ok(Some(new))
     }
 
     /// Ends a rotation: deletes all keys but the newest.
-    pub fn settle(self, vault: &Vault) -> Result<(), VaultError> {
+    pub fn finish_rotation(self, vault: &Vault) -> Result<(), VaultError> {
         if !self.keys.is_rotating() {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl DataKeyFile {
     }
 }
 
-fn fresh() -> Result<DataKey, VaultError> {
+fn generate_key() -> Result<DataKey, VaultError> {
     let mut key = DataKey::default();
     rand::fill(key.as_mut_slice())
         .map_err(|_| io::Error::other("the random source of the system failed"))?;
@@ -91,25 +91,25 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_goes_on_after_a_crash_at_any_step_and_ends_with_one_key() {
+    fn rotation_resumes_after_crash_at_any_step() {
         let dir = tempfile::tempdir().unwrap();
         let vault = Vault::new(dir.path(), &dir.path().join("identity"), &[FILE]);
         assert!(DataKeyFile::read(&vault).unwrap().is_none());
         let first = DataKeyFile::create(&vault).unwrap().keys.current();
-        assert!(read(&vault).next(&vault, 0).unwrap().is_none());
-        let second = read(&vault).next(&vault, 4).unwrap().unwrap();
+        assert!(read(&vault).start_rotation(&vault, 0).unwrap().is_none());
+        let second = read(&vault).start_rotation(&vault, 4).unwrap().unwrap();
         assert_ne!(second, first);
         assert_eq!(*read(&vault).keys.bytes(), [*second, *first].concat());
         // Again, also when yet another is wanted: the one begun is finished first.
-        assert_eq!(read(&vault).next(&vault, 5).unwrap().unwrap(), second);
-        read(&vault).settle(&vault).unwrap();
+        assert_eq!(read(&vault).start_rotation(&vault, 5).unwrap().unwrap(), second);
+        read(&vault).finish_rotation(&vault).unwrap();
         assert_eq!(*read(&vault).keys.bytes(), *second);
-        assert!(read(&vault).next(&vault, 4).unwrap().is_none());
-        assert_ne!(read(&vault).next(&vault, 5).unwrap().unwrap(), second);
+        assert!(read(&vault).start_rotation(&vault, 4).unwrap().is_none());
+        assert_ne!(read(&vault).start_rotation(&vault, 5).unwrap().unwrap(), second);
     }
 
     #[test]
-    fn a_file_that_holds_no_whole_key_is_named() {
+    fn truncated_key_file_error_includes_file_name() {
         let dir = tempfile::tempdir().unwrap();
         let vault = Vault::new(dir.path(), &dir.path().join("identity"), &[FILE]);
         vault.write(FILE, &[1; 39]).unwrap();

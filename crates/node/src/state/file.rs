@@ -19,8 +19,9 @@ pub fn read(path: &Path) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
 /// Replaces `dir/name`, and makes the folder if it is missing.
 pub fn write(dir: &Path, name: &str, data: &[u8]) -> io::Result<()> {
     let path = dir.join(name);
-    let written = fs::create_dir_all(dir).and_then(|()| swarm_room::save(&path, 0o600, data));
-    written
+    let result =
+        fs::create_dir_all(dir).and_then(|()| swarm_disk::write_atomic(&path, 0o600, data));
+    result
         .map(drop)
         .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }

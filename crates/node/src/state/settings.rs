@@ -12,7 +12,7 @@ use crate::args::Args;
 use crate::state::file;
 
 pub const FILE: &str = "node.json";
-pub const COPY: &str = "node.json.copy";
+pub const BACKUP_FILE: &str = "node.json.copy";
 
 /// Settings that `init` or `join` decided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub struct Settings {
     pub managers: Vec<String>,
     /// The request that the addresses above were made from.
     #[serde(default)]
-    pub asked: RequestedAddresses,
+    pub requested: RequestedAddresses,
     /// The request of the daemon's command line at its last start.
     #[serde(default)]
     pub flags: RequestedAddresses,
@@ -44,7 +44,7 @@ pub struct RequestedAddresses {
 }
 
 impl RequestedAddresses {
-    pub fn of(args: &Args) -> Self {
+    pub fn from_args(args: &Args) -> Self {
         Self {
             listen: args.listen_addr.clone(),
             advertise: args.advertise_addr.clone().unwrap_or_default(),
@@ -65,21 +65,22 @@ impl RequestedAddresses {
 
 impl Settings {
     /// Reads them from `folder`; `None` if there are none.
-    pub fn load(folder: &Path) -> io::Result<Option<Self>> {
-        let damage = match Self::load_file(&folder.join(FILE)) {
+    pub fn load(dir: &Path) -> io::Result<Option<Self>> {
+        let load_error = match Self::load_file(&dir.join(FILE)) {
             Ok(Some(settings)) => return Ok(Some(settings)),
             Ok(None) => None,
             Err(error) => Some(error),
         };
-        match (Self::load_file(&folder.join(COPY)), damage) {
-            (Ok(Some(settings)), damage) => {
-                let path = folder.join(FILE);
-                let reason = damage.map_or_else(|| "it is missing".to_owned(), |e| e.to_string());
+        match (Self::load_file(&dir.join(BACKUP_FILE)), load_error) {
+            (Ok(Some(settings)), load_error) => {
+                let path = dir.join(FILE);
+                let reason =
+                    load_error.map_or_else(|| "it is missing".to_owned(), |e| e.to_string());
                 tracing::warn!(
                     path = %path.display(), reason,
                     "restored the node's settings from their copy"
                 );
-                settings.save(folder)?;
+                settings.save(dir)?;
                 Ok(Some(settings))
             }
             (_, Some(error)) | (Err(error), None) => Err(error),
@@ -89,14 +90,14 @@ impl Settings {
 
     fn load_file(path: &Path) -> io::Result<Option<Self>> {
         let Some(bytes) = file::read(path)? else { return Ok(None) };
-        let damaged = |e| io::Error::other(format!("{} is damaged: {e}", path.display()));
-        serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+        let corrupt = |e| io::Error::other(format!("{} is damaged: {e}", path.display()));
+        serde_json::from_slice(&bytes).map(Some).map_err(corrupt)
     }
 
-    pub fn save(&self, folder: &Path) -> io::Result<()> {
-        let text = serde_json::to_vec_pretty(self)?;
-        file::write(folder, FILE, &text)?;
-        file::write(folder, COPY, &text)
+    pub fn save(&self, dir: &Path) -> io::Result<()> {
+        let json = serde_json::to_vec_pretty(self)?;
+        file::write(dir, FILE, &json)?;
+        file::write(dir, BACKUP_FILE, &json)
     }
 }
 
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_are_emptied_cut_off_or_missing_are_made_anew_from_their_copy() {
+    fn restores_truncated_or_missing_settings_from_backup() {
         let dir = tempfile::tempdir().unwrap();
         let settings = Settings {
             listen_addr: "0.0.0.0:2377".into(),
@@ -115,22 +116,22 @@ mod tests {
             data_path_addr: "192.0.2.1".into(),
             data_path_port: 4789,
             managers: vec!["192.0.2.1:2377".into()],
-            asked: RequestedAddresses::default(),
+            requested: RequestedAddresses::default(),
             flags: RequestedAddresses { advertise: "eth0".into(), ..Default::default() },
         };
         settings.save(dir.path()).unwrap();
         let path = dir.path().join(FILE);
-        let whole = fs::read(&path).unwrap();
-        for left in [Some(&whole[..0]), Some(&whole[..whole.len() / 2]), None] {
-            match left {
-                Some(left) => fs::write(&path, left).unwrap(),
+        let original = fs::read(&path).unwrap();
+        for content in [Some(&original[..0]), Some(&original[..original.len() / 2]), None] {
+            match content {
+                Some(content) => fs::write(&path, content).unwrap(),
                 None => fs::remove_file(&path).unwrap(),
             }
             assert_eq!(Settings::load(dir.path()).unwrap().as_ref(), Some(&settings));
-            assert_eq!(fs::read(&path).unwrap(), whole);
+            assert_eq!(fs::read(&path).unwrap(), original);
         }
         fs::write(&path, "").unwrap();
-        fs::write(dir.path().join(COPY), "").unwrap();
+        fs::write(dir.path().join(BACKUP_FILE), "").unwrap();
         let error = Settings::load(dir.path()).unwrap_err().to_string();
         assert!(error.contains("node.json is damaged"), "{error}");
     }

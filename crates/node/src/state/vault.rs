@@ -27,11 +27,11 @@ pub enum VaultError {
     #[error("this node is locked")]
     Locked,
     #[error("invalid key provided")]
-    WrongKey,
+    InvalidKey,
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("{0}")]
-    Damaged(String),
+    Corrupt(String),
     #[error(transparent)]
     Identity(#[from] CaError),
 }
@@ -44,7 +44,7 @@ struct LockFile {
     /// The lock keys, wrapped by the unlock key, in hexadecimal. The one in use comes first. Empty if autolock is off.
     keys: Vec<String>,
     /// Set while a change is under way: some secrets may not be wrapped by the first key yet.
-    unsettled: bool,
+    rotating: bool,
 }
 
 /// The keys while autolock is on and the node is unlocked.
@@ -58,7 +58,7 @@ struct Lock {
 struct State {
     lock: Option<Lock>,
     /// Set while a change is under way or was interrupted.
-    unsettled: bool,
+    rotating: bool,
 }
 
 /// The secrets of a node's cluster folder.
@@ -101,30 +101,31 @@ impl Vault {
         let file = self.lock_file()?;
         let keys = self.unwrap_keys(&file, key)?;
         self.check(&keys).map_err(|error| match error {
-            VaultError::Locked => VaultError::WrongKey,
+            VaultError::Locked => VaultError::InvalidKey,
             other => other,
         })?;
         let lock = Some(Lock { unlock: key.clone(), keys });
-        *self.state.lock() = State { lock, unsettled: file.unsettled };
+        *self.state.lock() = State { lock, rotating: file.rotating };
         Ok(())
     }
 
     fn unwrap_keys(&self, file: &LockFile, key: &UnlockKey) -> Result<Vec<WrapKey>, VaultError> {
-        let under = WrapKey::from(key);
+        let wrap_key = WrapKey::from(key);
         let unwrap = |text: &String| {
-            let wrapped = from_hex(text).ok_or_else(|| self.damaged())?;
-            let plain = under.open(LOCK_CONTEXT, &wrapped).map_err(|_| VaultError::WrongKey)?;
-            WrapKey::from_slice(&plain).ok_or_else(|| self.damaged())
+            let wrapped = from_hex(text).ok_or_else(|| self.corrupt_error())?;
+            let plain =
+                wrap_key.open(LOCK_CONTEXT, &wrapped).map_err(|_| VaultError::InvalidKey)?;
+            WrapKey::from_slice(&plain).ok_or_else(|| self.corrupt_error())
         };
         file.keys.iter().map(unwrap).collect()
     }
 
-    fn damaged(&self) -> VaultError {
-        VaultError::Damaged(format!("{} is damaged", self.dir.join(LOCK_FILE).display()))
+    fn corrupt_error(&self) -> VaultError {
+        VaultError::Corrupt(format!("{} is damaged", self.dir.join(LOCK_FILE).display()))
     }
 
     /// Whether secrets are wrapped when they are written.
-    pub fn has_lock(&self) -> bool {
+    pub fn is_autolock_enabled(&self) -> bool {
         self.state.lock().lock.is_some()
     }
 
@@ -132,7 +133,7 @@ impl Vault {
         let Some(bytes) = read(&self.dir.join(LOCK_FILE))? else { return Ok(LockFile::default()) };
         match serde_json::from_slice(&bytes) {
             Ok(file) => Ok(file),
-            Err(_) if self.is_locked()? => Err(self.damaged()),
+            Err(_) if self.is_locked()? => Err(self.corrupt_error()),
             // All secrets can be read without the file, and the manager writes it anew with the cluster's settings.
             Err(error) => {
                 let path = self.dir.join(LOCK_FILE);
@@ -149,17 +150,17 @@ impl Vault {
         &self,
         version: u64,
         lock: Option<(&UnlockKey, &[WrapKey])>,
-        unsettled: bool,
+        rotating: bool,
     ) -> Result<(), VaultError> {
-        let mut file = LockFile { version, keys: Vec::new(), unsettled };
+        let mut file = LockFile { version, keys: Vec::new(), rotating };
         if let Some((unlock, keys)) = lock {
-            let under = WrapKey::from(unlock);
+            let wrap_key = WrapKey::from(unlock);
             for key in keys {
-                file.keys.push(to_hex(&under.wrap(LOCK_CONTEXT, key.bytes())?));
+                file.keys.push(to_hex(&wrap_key.wrap(LOCK_CONTEXT, key.bytes())?));
             }
         }
-        let text = serde_json::to_vec_pretty(&file).map_err(io::Error::other)?;
-        Ok(write(&self.dir, LOCK_FILE, &text)?)
+        let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other)?;
+        Ok(write(&self.dir, LOCK_FILE, &json)?)
     }
 
     /// Version of the cluster's settings that were applied last; 0 before the first.
@@ -171,11 +172,11 @@ impl Vault {
     /// ask. All is on disk when it returns. After a failure, the next call finishes the change.
     pub fn set_lock(&self, version: u64, unlock: Option<&UnlockKey>) -> Result<(), VaultError> {
         let old: Vec<WrapKey> = self.keys();
-        let same = {
+        let unchanged = {
             let state = self.state.lock();
-            state.lock.as_ref().map(|l| &l.unlock) == unlock && !state.unsettled
+            state.lock.as_ref().map(|l| &l.unlock) == unlock && !state.rotating
         };
-        if same {
+        if unchanged {
             return self.save_lock(version, unlock.map(|u| (u, &*old)), false);
         }
         let Some(unlock) = unlock else {
@@ -184,28 +185,28 @@ impl Vault {
             *self.state.lock() = State::default();
             return Ok(());
         };
-        let fresh = WrapKey::generate()?;
-        let both: Vec<WrapKey> = std::iter::once(fresh.clone()).chain(old).collect();
-        let before = self.version()?;
-        self.save_lock(before, Some((unlock, &both)), true)?;
+        let new_key = WrapKey::generate()?;
+        let all_keys: Vec<WrapKey> = std::iter::once(new_key.clone()).chain(old).collect();
+        let old_version = self.version()?;
+        self.save_lock(old_version, Some((unlock, &all_keys)), true)?;
         let lock = |keys| Some(Lock { unlock: unlock.clone(), keys });
-        *self.state.lock() = State { lock: lock(both.clone()), unsettled: true };
-        self.rewrite(Some(&fresh), &both)?;
-        let only = vec![fresh];
-        self.save_lock(version, Some((unlock, &only)), false)?;
-        *self.state.lock() = State { lock: lock(only), unsettled: false };
+        *self.state.lock() = State { lock: lock(all_keys.clone()), rotating: true };
+        self.rewrite(Some(&new_key), &all_keys)?;
+        let new_keys = vec![new_key];
+        self.save_lock(version, Some((unlock, &new_keys)), false)?;
+        *self.state.lock() = State { lock: lock(new_keys), rotating: false };
         Ok(())
     }
 
-    fn rewrite(&self, under: Option<&WrapKey>, keys: &[WrapKey]) -> Result<(), VaultError> {
+    fn rewrite(&self, wrap_key: Option<&WrapKey>, keys: &[WrapKey]) -> Result<(), VaultError> {
         for name in self.secrets {
             if let Some(plain) = self.open(name, keys)? {
-                self.put(name, &plain, under)?;
+                self.put(name, &plain, wrap_key)?;
             }
         }
         match Identity::load_locked(&self.identity, keys)? {
-            Some(StoredIdentity::Open(identity)) => {
-                Ok(identity.save_locked(&self.identity, under)?)
+            Some(StoredIdentity::Unlocked(identity)) => {
+                Ok(identity.save_locked(&self.identity, wrap_key)?)
             }
             Some(StoredIdentity::Locked(_)) => Err(VaultError::Locked),
             None => Ok(()),
@@ -247,18 +248,18 @@ impl Vault {
     fn open(&self, name: &str, keys: &[WrapKey]) -> Result<Option<Zeroizing<Vec<u8>>>, VaultError> {
         let Some(bytes) = read(&self.dir.join(name))? else { return Ok(None) };
         let Some(wrapped) = bytes.strip_prefix(MAGIC.as_slice()) else { return Ok(Some(bytes)) };
-        let opened = keys.iter().find_map(|key| key.open(name, wrapped).ok());
-        opened.map(Some).ok_or(VaultError::Locked)
+        let plain = keys.iter().find_map(|key| key.open(name, wrapped).ok());
+        plain.map(Some).ok_or(VaultError::Locked)
     }
 
-    fn put(&self, name: &str, plain: &[u8], under: Option<&WrapKey>) -> Result<(), VaultError> {
-        let Some(key) = under else { return Ok(write(&self.dir, name, plain)?) };
+    fn put(&self, name: &str, plain: &[u8], wrap_key: Option<&WrapKey>) -> Result<(), VaultError> {
+        let Some(key) = wrap_key else { return Ok(write(&self.dir, name, plain)?) };
         let wrapped = [MAGIC.as_slice(), &key.wrap(name, plain)?].concat();
         Ok(write(&self.dir, name, &wrapped)?)
     }
 
     /// Forgets the keys in memory, after all files were deleted.
-    pub fn forget(&self) {
+    pub fn clear_keys(&self) {
         *self.state.lock() = State::default();
     }
 }

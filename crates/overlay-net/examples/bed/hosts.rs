@@ -11,12 +11,12 @@ use swarm_overlay_net::{
     Attachment, NetConfig, NetworkTable, NodeNet, Peer, RemoteEndpoint, VXLAN_PORT,
 };
 
-pub type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Everything that was made for the measurement.
-pub struct Bed {
-    _remembered: Remembered,
-    folder: tempfile::TempDir,
+pub struct Testbed {
+    _rfs_guard: RfsGuard,
+    dir: tempfile::TempDir,
     pub hosts: Vec<Host>,
 }
 
@@ -27,11 +27,11 @@ pub struct Host {
     pub run_dir: PathBuf,
 }
 
-impl Bed {
-    pub async fn new() -> Outcome<Self> {
-        let (_remembered, folder) = (Remembered::programs(), tempfile::tempdir()?);
-        let mut bed = Self { _remembered, folder, hosts: vec![] };
-        let hub = Links::open(&NetNs::create(&bed.folder.path().join("hub")).await?).await?;
+impl Testbed {
+    pub async fn new() -> BenchResult<Self> {
+        let (_rfs_guard, dir) = (RfsGuard::enable(), tempfile::tempdir()?);
+        let mut bed = Self { _rfs_guard, dir, hosts: vec![] };
+        let hub = Links::open(&NetNs::create(&bed.dir.path().join("hub")).await?).await?;
         let bridge = hub.add_bridge("br0").await?;
         for number in 0..2 {
             let host = bed.host(&hub, bridge, number).await?;
@@ -40,9 +40,9 @@ impl Bed {
         Ok(bed)
     }
 
-    async fn host(&self, hub: &Links, bridge: u32, number: u8) -> Outcome<Host> {
+    async fn host(&self, hub: &Links, bridge: u32, number: u8) -> BenchResult<Host> {
         let name = format!("host{number}");
-        let path = self.folder.path().join(&name);
+        let path = self.dir.path().join(&name);
         let ns = NetNs::create(&path).await?;
         let veth = Veth {
             name: &name,
@@ -60,7 +60,7 @@ impl Bed {
         links.add_address("eth0", underlay(number).into(), 24).await?;
         links.set_up("eth0").await?;
         hub.wait_ready(&name).await?;
-        let run_dir = self.folder.path().join(format!("run{number}"));
+        let run_dir = self.dir.path().join(format!("run{number}"));
         let config = NetConfig {
             run_dir: run_dir.clone(),
             underlay: underlay(number).into(),
@@ -72,37 +72,37 @@ impl Bed {
     }
 }
 
-impl Drop for Bed {
+impl Drop for Testbed {
     fn drop(&mut self) {
-        unpin(self.folder.path());
+        unpin(self.dir.path());
     }
 }
 
 /// The machine's table of the processors on which programs run. A data plane enlarges it, but cannot from a host's namespace.
 /// Put back when dropped.
-struct Remembered(Option<String>);
+struct RfsGuard(Option<String>);
 
-impl Remembered {
+impl RfsGuard {
     const SETTING: &str = "/proc/sys/net/core/rps_sock_flow_entries";
 
-    fn programs() -> Self {
-        let before = fs::read_to_string(Self::SETTING).ok().filter(|flows| flows.trim() == "0");
+    fn enable() -> Self {
+        let original = fs::read_to_string(Self::SETTING).ok().filter(|flows| flows.trim() == "0");
         // Without the table, the networks are a little slower.
-        Self(before.filter(|_| fs::write(Self::SETTING, "32768").is_ok()))
+        Self(original.filter(|_| fs::write(Self::SETTING, "32768").is_ok()))
     }
 }
 
-impl Drop for Remembered {
+impl Drop for RfsGuard {
     fn drop(&mut self) {
-        if let Some(before) = &self.0 {
+        if let Some(original) = &self.0 {
             // If this fails, the table keeps its 128 KiB of memory.
-            let _ = fs::write(Self::SETTING, before);
+            let _ = fs::write(Self::SETTING, original);
         }
     }
 }
 
-fn unpin(folder: &Path) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn unpin(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
             unpin(&path);
@@ -114,18 +114,18 @@ fn unpin(folder: &Path) {
 }
 
 /// A container on the network whose number is `network`.
-pub async fn container(host: &Host, network: u8, last: u8) -> Outcome<NetNs> {
-    let attachment = Attachment::new(format!("net{network}"), address(network, last));
-    let id = format!("net{network}-{last}");
-    let made = host.net.create_sandbox(&id, vec![attachment], vec![]).await?;
-    Ok(NetNs::open(&made.netns)?)
+pub async fn container(host: &Host, network: u8, octet: u8) -> BenchResult<NetNs> {
+    let attachment = Attachment::new(format!("net{network}"), address(network, octet));
+    let id = format!("net{network}-{octet}");
+    let sandbox = host.net.create_sandbox(&id, vec![attachment], vec![]).await?;
+    Ok(NetNs::open(&sandbox.netns)?)
 }
 
 /// The network on host `number`, with these containers on the other one.
 pub fn table(network: u8, number: u8, remote: &[u8]) -> NetworkTable {
     let other = 1 - number;
-    let on_other = |last: &u8| RemoteEndpoint {
-        address: address(network, *last),
+    let remote_endpoint = |octet: &u8| RemoteEndpoint {
+        address: address(network, *octet),
         node_address: address(network, 200 + other),
     };
     NetworkTable {
@@ -148,13 +148,13 @@ pub fn table(network: u8, number: u8, remote: &[u8]) -> NetworkTable {
             node_address: address(network, 200 + other),
             mtu: None,
         }],
-        endpoints: remote.iter().map(on_other).collect(),
+        endpoints: remote.iter().map(remote_endpoint).collect(),
         vips: vec![],
     }
 }
 
-pub fn address(network: u8, last: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 0, network, last)
+pub fn address(network: u8, octet: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, network, octet)
 }
 
 pub fn underlay(number: u8) -> Ipv4Addr {

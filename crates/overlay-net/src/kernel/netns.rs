@@ -17,7 +17,7 @@ use crate::error::{Context, NetError, Result};
 use crate::kernel::user_namespace;
 
 /// The file of the namespace that the thread which opens it is in.
-const OWN: &str = "/proc/thread-self/ns/net";
+const THREAD_NETNS: &str = "/proc/thread-self/ns/net";
 
 /// An open network namespace. It is cheap to clone, and keeps the namespace alive.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct NetNs(Arc<File>);
 impl NetNs {
     /// The namespace that the calling thread is in.
     pub fn current() -> Result<Self> {
-        Self::open(Path::new(OWN))
+        Self::open(Path::new(THREAD_NETNS))
     }
 
     /// Opens a namespace by path: a pin made by [`NetNs::create`], or `/proc/<pid>/ns/net`.
@@ -48,11 +48,11 @@ impl NetNs {
     /// user namespace, which has the host's user ids from there on; else by the host.
     pub(crate) async fn create_with(
         path: &Path,
-        ids: Option<u32>,
+        base_uid: Option<u32>,
         configure: impl FnOnce() -> Result<()> + Send + 'static,
     ) -> Result<Self> {
-        let at = path.to_owned();
-        on_thread(move || pin_new(&at, ids, configure)).await?
+        let pin_path = path.to_owned();
+        on_thread(move || pin_new(&pin_path, base_uid, configure)).await?
     }
 
     /// Pins this namespace at `path`, unless it is pinned there. Returns whether the pin was missing.
@@ -60,8 +60,8 @@ impl NetNs {
         if is_pinned(path) {
             return Ok(false);
         }
-        let open = format!("/proc/self/fd/{}", self.raw_fd());
-        bind(Path::new(&open), path).map(|()| true)
+        let fd_path = format!("/proc/self/fd/{}", self.raw_fd());
+        bind(Path::new(&fd_path), path).map(|()| true)
     }
 
     /// Runs `f` on a new thread in the namespace and waits for it, without blocking the runtime. Sockets that `f` opens stay in
@@ -72,7 +72,7 @@ impl NetNs {
         F: FnOnce() -> T + Send + 'static,
     {
         let ns = self.clone();
-        on_thread(move || ns.enter_here().map(|()| f())).await?
+        on_thread(move || ns.enter().map(|()| f())).await?
     }
 
     /// Like [`NetNs::run`], for callers outside of a runtime: it blocks.
@@ -82,12 +82,12 @@ impl NetNs {
         F: FnOnce() -> T + Send + 'static,
     {
         let ns = self.clone();
-        let thread = spawn(move || ns.enter_here().map(|()| f()))?;
-        thread.join().map_err(|_| panicked())?
+        let thread = spawn(move || ns.enter().map(|()| f()))?;
+        thread.join().map_err(|_| panic_error())?
     }
 
     /// Moves the calling thread into the namespace for good. Only for threads that end, or for a process that is about to exec.
-    pub fn enter_here(&self) -> Result<()> {
+    pub fn enter(&self) -> Result<()> {
         setns(self.as_fd(), CloneFlags::CLONE_NEWNET).context(|| "enter namespace".to_owned())
     }
 
@@ -104,7 +104,7 @@ impl AsFd for NetNs {
 
 /// Whether a namespace is pinned at `path` in this mount namespace.
 pub fn is_pinned(path: &Path) -> bool {
-    statfs(path).is_ok_and(|found| found.filesystem_type() == NSFS_MAGIC)
+    statfs(path).is_ok_and(|stat| stat.filesystem_type() == NSFS_MAGIC)
 }
 
 /// Removes the pin at `path`, if it is there. The namespace ends when nothing else keeps it.
@@ -120,28 +120,32 @@ pub fn delete(path: &Path) -> Result<()> {
     }
 }
 
-fn pin_new(path: &Path, ids: Option<u32>, configure: impl FnOnce() -> Result<()>) -> Result<NetNs> {
-    match ids {
+fn pin_new(
+    path: &Path,
+    base_uid: Option<u32>,
+    configure: impl FnOnce() -> Result<()>,
+) -> Result<NetNs> {
+    match base_uid {
         None => {
             unshare(CloneFlags::CLONE_NEWNET).context(|| "make a network namespace".to_owned())?
         }
-        Some(first) => {
-            let made = user_namespace::make(first).map_err(NetError::UserNamespace)?;
-            NetNs(Arc::new(made)).enter_here()?;
+        Some(uid) => {
+            let file = user_namespace::create(uid).map_err(NetError::UserNamespace)?;
+            NetNs(Arc::new(file)).enter()?;
         }
     }
     configure()?;
-    bind(Path::new(OWN), path)?;
+    bind(Path::new(THREAD_NETNS), path)?;
     NetNs::open(path)
 }
 
 fn bind(namespace: &Path, path: &Path) -> Result<()> {
-    let what = || format!("pin namespace {}", path.display());
+    let operation = || format!("pin namespace {}", path.display());
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).context(what)?;
+        fs::create_dir_all(parent).context(operation)?;
     }
-    File::create(path).context(what)?;
-    mount(Some(namespace), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).context(what)
+    File::create(path).context(operation)?;
+    mount(Some(namespace), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).context(operation)
 }
 
 async fn on_thread<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> Result<T> {
@@ -150,7 +154,7 @@ async fn on_thread<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) ->
         // Fails only when the caller's future was dropped: then nobody needs the value.
         let _ = sender.send(f());
     })?;
-    receiver.await.map_err(|_| panicked())
+    receiver.await.map_err(|_| panic_error())
 }
 
 fn spawn<T: Send + 'static>(
@@ -160,7 +164,7 @@ fn spawn<T: Send + 'static>(
     builder.spawn(f).context(|| "start a thread for a namespace".to_owned())
 }
 
-fn panicked() -> NetError {
+fn panic_error() -> NetError {
     NetError::kernel("work in a namespace", io::Error::other("its thread panicked"))
 }
 
@@ -169,16 +173,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_pinned_namespace_is_another_one_and_goes_with_its_pin() {
+    async fn creates_reopens_and_deletes_pinned_namespace() {
         let dir = tempfile::tempdir().unwrap();
         let pin = dir.path().join("deep/a");
         let ns = NetNs::create(&pin).await.unwrap();
         assert!(is_pinned(&pin));
-        let inside = ns.run(|| fs::read_link(OWN).unwrap()).await.unwrap();
-        assert_ne!(inside, fs::read_link(OWN).unwrap());
-        let again = NetNs::create(&pin).await.unwrap();
-        let same = again.run_blocking(|| fs::read_link(OWN).unwrap()).unwrap();
-        assert_eq!(inside, same);
+        let inside = ns.run(|| fs::read_link(THREAD_NETNS).unwrap()).await.unwrap();
+        assert_ne!(inside, fs::read_link(THREAD_NETNS).unwrap());
+        let reopened = NetNs::create(&pin).await.unwrap();
+        let reopened_link = reopened.run_blocking(|| fs::read_link(THREAD_NETNS).unwrap()).unwrap();
+        assert_eq!(inside, reopened_link);
         delete(&pin).unwrap();
         assert!(!pin.exists());
         delete(&pin).unwrap();

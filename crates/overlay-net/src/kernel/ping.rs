@@ -9,36 +9,38 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
 /// Time after which a request is repeated.
-const REPEAT: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// An echo request (RFC 792). The kernel fills in checksum and identifier.
-const REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
+const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 
 /// Returns those of the addresses that answer within `timeout`, as soon as all have answered.
-pub fn answering(addresses: &[Ipv4Addr], timeout: Duration) -> io::Result<BTreeSet<Ipv4Addr>> {
+pub fn ping_all(addresses: &[Ipv4Addr], timeout: Duration) -> io::Result<BTreeSet<Ipv4Addr>> {
     let (datagram, cloexec) = (SockType::Datagram, SockFlag::SOCK_CLOEXEC);
     let socket = socket(AddressFamily::Inet, datagram, cloexec, SockProtocol::Icmp)?;
     // An ICMP socket is used like one for UDP.
     let socket = UdpSocket::from(socket);
-    let (begun, mut answered) = (Instant::now(), BTreeSet::new());
-    let mut missing: BTreeSet<Ipv4Addr> = addresses.iter().copied().collect();
-    while !missing.is_empty() && begun.elapsed() < timeout {
-        for address in &missing {
+    let (start, mut reachable) = (Instant::now(), BTreeSet::new());
+    let mut pending: BTreeSet<Ipv4Addr> = addresses.iter().copied().collect();
+    while !pending.is_empty() && start.elapsed() < timeout {
+        for address in &pending {
             // An address that cannot be reached does not answer.
-            let _ = socket.send_to(&REQUEST, (*address, 0));
+            let _ = socket.send_to(&ECHO_REQUEST, (*address, 0));
         }
-        let asked = Instant::now();
-        while let Some(left) = REPEAT.checked_sub(asked.elapsed()).filter(|left| !left.is_zero()) {
-            socket.set_read_timeout(Some(left))?;
+        let sent_at = Instant::now();
+        while let Some(remaining) =
+            RETRY_INTERVAL.checked_sub(sent_at.elapsed()).filter(|remaining| !remaining.is_zero())
+        {
+            socket.set_read_timeout(Some(remaining))?;
             let Ok((_, from)) = socket.recv_from(&mut [0; 64]) else { continue };
             if let IpAddr::V4(from) = from.ip()
-                && missing.remove(&from)
+                && pending.remove(&from)
             {
-                answered.insert(from);
+                reachable.insert(from);
             }
-            if missing.is_empty() {
+            if pending.is_empty() {
                 break;
             }
         }
     }
-    Ok(answered)
+    Ok(reachable)
 }

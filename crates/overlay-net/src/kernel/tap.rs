@@ -1,4 +1,4 @@
-//! TAP devices, by which encrypted networks reach `swarmd-tunnel`. They are made here, and that process holds them open.
+//! TAP devices, by which encrypted networks reach `swarmd-wireguard`. They are made here, and that process holds them open.
 //! Without it they still exist, and lead nowhere.
 
 use std::ffi::{c_int, c_short, c_uint};
@@ -11,10 +11,10 @@ const DEVICE: &str = "/dev/net/tun";
 
 /// `struct ifreq` with the flags of a device.
 #[repr(C)]
-pub struct Request {
+pub struct IfReq {
     name: [u8; libc::IFNAMSIZ],
     flags: c_short,
-    rest: [u8; 22],
+    padding: [u8; 22],
 }
 
 /// Unfinished checksums and superframes of TCP.
@@ -22,19 +22,19 @@ const TCP_OFFLOADS: c_uint = libc::TUN_F_CSUM | libc::TUN_F_TSO4 | libc::TUN_F_T
 /// The offloads that are requested: those of UDP are unknown to kernels before 6.2.
 const OFFLOADS: [c_uint; 2] = [TCP_OFFLOADS | libc::TUN_F_USO4 | libc::TUN_F_USO6, TCP_OFFLOADS];
 
-nix::ioctl_write_ptr_bad!(set_interface, libc::TUNSETIFF, Request);
+nix::ioctl_write_ptr_bad!(set_interface, libc::TUNSETIFF, IfReq);
 nix::ioctl_write_int_bad!(set_persistent, libc::TUNSETPERSIST);
 nix::ioctl_write_int_bad!(set_offload, libc::TUNSETOFFLOAD);
 
 /// Opens the device `name` in the namespace of the calling thread, and makes it if there is none. The device outlives the file.
-pub(crate) fn open_here(name: &str) -> io::Result<OwnedFd> {
+pub(crate) fn open_or_create(name: &str) -> io::Result<OwnedFd> {
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(DEVICE)?;
     let flags = libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR;
-    let mut request = Request { name: [0; _], flags: flags as c_short, rest: [0; _] };
+    let mut request = IfReq { name: [0; _], flags: flags as c_short, padding: [0; _] };
     // The last byte stays 0. Names of links are shorter than that (`crate::naming`).
-    for (place, byte) in request.name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
-        *place = byte;
+    for (slot, byte) in request.name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
+        *slot = byte;
     }
     let fd = file.as_raw_fd();
     // SAFETY: the file is open, and the request is as large as the kernel's and initialised.

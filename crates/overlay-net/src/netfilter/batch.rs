@@ -61,7 +61,7 @@ pub(crate) const VNI: DataType = DataType { id: 0, length: 4 };
 
 impl DataType {
     /// The concatenation with one more single type.
-    pub const fn then(self, next: Self) -> Self {
+    pub const fn concat(self, next: Self) -> Self {
         Self { id: self.id << 6 | next.id, length: self.length + next.length }
     }
 }
@@ -85,9 +85,9 @@ pub(crate) struct Batch {
     buffer: Buffer,
     sequence: u32,
     /// Where the last message begins.
-    last: usize,
+    last_offset: usize,
     /// Number of sets made so far, which is the id of the last one.
-    sets: u32,
+    set_count: u32,
     family: u8,
 }
 
@@ -96,8 +96,8 @@ impl Batch {
         let mut batch = Self {
             buffer: Buffer::default(),
             sequence: 0,
-            last: 0,
-            sets: 0,
+            last_offset: 0,
+            set_count: 0,
             family: libc::NFPROTO_IPV4 as u8,
         };
         batch.frame(libc::NFNL_MSG_BATCH_BEGIN, 0);
@@ -105,9 +105,9 @@ impl Batch {
     }
 
     /// Has all that `work` adds be about the table of IPv6.
-    pub fn ipv6(&mut self, work: impl FnOnce(&mut Self)) {
+    pub fn ipv6(&mut self, build: impl FnOnce(&mut Self)) {
         self.family = libc::NFPROTO_IPV6 as u8;
-        work(self);
+        build(self);
         self.family = libc::NFPROTO_IPV4 as u8;
     }
 
@@ -139,8 +139,8 @@ impl Batch {
             body.string(NFTA_CHAIN_NAME, name);
             if let Some(hook) = hook {
                 body.nested(NFTA_CHAIN_HOOK, |nested| {
-                    nested.number(NFTA_HOOK_HOOKNUM, hook.point as u32);
-                    nested.number(NFTA_HOOK_PRIORITY, hook.priority as u32);
+                    nested.be32(NFTA_HOOK_HOOKNUM, hook.point as u32);
+                    nested.be32(NFTA_HOOK_PRIORITY, hook.priority as u32);
                 });
                 body.string(NFTA_CHAIN_TYPE, hook.kind);
             }
@@ -175,11 +175,11 @@ impl Batch {
         self.push(NEW_OBJECT, NLM_F_CREATE, |body| {
             body.string(NFTA_OBJ_TABLE, TABLE);
             body.string(NFTA_OBJ_NAME, name);
-            body.number(NFTA_OBJ_TYPE, NFT_OBJECT_CT_TIMEOUT);
+            body.be32(NFTA_OBJ_TYPE, NFT_OBJECT_CT_TIMEOUT);
             body.nested(NFTA_OBJ_DATA, |data| {
                 data.attribute(NFTA_CT_TIMEOUT_L4PROTO, &[libc::IPPROTO_TCP as u8]);
                 data.nested(NFTA_CT_TIMEOUT_DATA, |policy| {
-                    policy.number(CTA_TIMEOUT_TCP_ESTABLISHED, seconds);
+                    policy.be32(CTA_TIMEOUT_TCP_ESTABLISHED, seconds);
                 });
             });
         });
@@ -190,7 +190,7 @@ impl Batch {
         self.push(DELETE_OBJECT, 0, |body| {
             body.string(NFTA_OBJ_TABLE, TABLE);
             body.string(NFTA_OBJ_NAME, name);
-            body.number(NFTA_OBJ_TYPE, NFT_OBJECT_CT_TIMEOUT);
+            body.be32(NFTA_OBJ_TYPE, NFT_OBJECT_CT_TIMEOUT);
         });
     }
 
@@ -200,20 +200,20 @@ impl Batch {
     }
 
     /// Adds an unnamed map from 0, 1, … to addresses; returns its id for [`Rule::dnat_to_chosen`].
-    pub fn numbered(&mut self, addresses: &[Ipv4Addr]) -> u32 {
+    pub fn indexed_map(&mut self, addresses: &[Ipv4Addr]) -> u32 {
         let addresses: Vec<_> = addresses.iter().map(|a| a.octets().to_vec()).collect();
-        self.numbered_as(IPV4_ADDR, &addresses)
+        self.indexed_map_with_type(IPV4_ADDR, &addresses)
     }
 
     /// Like [`Batch::numbered`], with values of any type.
-    pub fn numbered_as(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
+    pub fn indexed_map_with_type(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
         let flags = libc::NFT_SET_ANONYMOUS | libc::NFT_SET_CONSTANT;
-        let id = self.new_set(rule::UNNAMED, INTEGER, Some(data), flags);
+        let id = self.new_set(rule::ANONYMOUS_MAP, INTEGER, Some(data), flags);
         let elements: Vec<Element> = (0_u32..)
             .zip(values)
             .map(|(n, value)| (n.to_ne_bytes().to_vec(), Data::Value(value.clone())))
             .collect();
-        self.change_elements(NEW_ELEMENTS, NLM_F_CREATE, rule::UNNAMED, Some(id), &elements);
+        self.change_elements(NEW_ELEMENTS, NLM_F_CREATE, rule::ANONYMOUS_MAP, Some(id), &elements);
         id
     }
 
@@ -232,20 +232,20 @@ impl Batch {
         data: Option<DataType>,
         flags: libc::c_int,
     ) -> u32 {
-        self.sets += 1;
-        let id = self.sets;
+        self.set_count += 1;
+        let id = self.set_count;
         self.push(NEW_SET, NLM_F_CREATE, |body| {
             body.string(NFTA_SET_TABLE, TABLE);
             body.string(NFTA_SET_NAME, name);
             let map = if data.is_some() { libc::NFT_SET_MAP } else { 0 };
-            body.number(NFTA_SET_FLAGS, (flags | map) as u32);
-            body.number(NFTA_SET_KEY_TYPE, key.id);
-            body.number(NFTA_SET_KEY_LEN, key.length);
+            body.be32(NFTA_SET_FLAGS, (flags | map) as u32);
+            body.be32(NFTA_SET_KEY_TYPE, key.id);
+            body.be32(NFTA_SET_KEY_LEN, key.length);
             if let Some(data) = data {
-                body.number(NFTA_SET_DATA_TYPE, data.id);
-                body.number(NFTA_SET_DATA_LEN, data.length);
+                body.be32(NFTA_SET_DATA_TYPE, data.id);
+                body.be32(NFTA_SET_DATA_LEN, data.length);
             }
-            body.number(NFTA_SET_ID, id);
+            body.be32(NFTA_SET_ID, id);
             if key.id == INTEGER.id {
                 body.attribute(NFTA_SET_USERDATA, &HOST_BYTE_ORDER);
             }
@@ -261,15 +261,15 @@ impl Batch {
         id: Option<u32>,
         elements: &[Element],
     ) {
-        for part in elements.chunks(ELEMENTS_PER_MESSAGE) {
+        for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
             self.push(kind, flags, |body| {
                 body.string(NFTA_SET_ELEM_LIST_TABLE, TABLE);
                 body.string(NFTA_SET_ELEM_LIST_SET, set);
                 if let Some(id) = id {
-                    body.number(NFTA_SET_ELEM_LIST_SET_ID, id);
+                    body.be32(NFTA_SET_ELEM_LIST_SET_ID, id);
                 }
                 body.nested(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
-                    part.iter().for_each(|e| element(list, e));
+                    chunk.iter().for_each(|e| write_element(list, e));
                 });
             });
         }
@@ -277,18 +277,18 @@ impl Batch {
 
     fn push(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Buffer)) {
         self.sequence += 1;
-        self.last = self.buffer.len();
-        self.buffer.message(kind, flags, self.sequence, (self.family, 0), body);
+        self.last_offset = self.buffer.len();
+        self.buffer.netfilter_message(kind, flags, self.sequence, (self.family, 0), body);
     }
 
     /// Adds the message that begins or ends the transaction.
     fn frame(&mut self, kind: libc::c_int, sequence: u32) {
         let header = (libc::NFPROTO_UNSPEC as u8, libc::NFNL_SUBSYS_NFTABLES as u16);
-        self.buffer.message(kind as u16, 0, sequence, header, |_| {});
+        self.buffer.netfilter_message(kind as u16, 0, sequence, header, |_| {});
     }
 
     /// Commits in the namespace of the calling thread.
-    pub fn commit_here(self) -> io::Result<()> {
+    pub fn commit_in_current_ns(self) -> io::Result<()> {
         self.commit(&Socket::open_here(SockProtocol::NetlinkNetFilter)?)
     }
 
@@ -297,14 +297,14 @@ impl Batch {
         if self.is_empty() {
             return Ok(());
         }
-        self.buffer.finish(self.last, self.sequence);
+        self.buffer.finish(self.last_offset, self.sequence);
         self.frame(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
         socket.send(&self.buffer)?;
         socket.receive(self.sequence, |_| {})
     }
 }
 
-fn element(list: &mut Buffer, (key, data): &Element) {
+fn write_element(list: &mut Buffer, (key, data): &Element) {
     list.nested(NFTA_LIST_ELEM, |body| {
         body.nested(NFTA_SET_ELEM_KEY, |value| value.attribute(NFTA_DATA_VALUE, key));
         match data {

@@ -9,9 +9,9 @@ use std::io;
 use netlink_packet_core::{NLA_HEADER_SIZE, NLM_F_DUMP};
 
 use super::TABLE;
-use super::inventory::text;
+use super::inventory::string_attribute;
 use super::uapi::*;
-use crate::netlink::message::{Buffer, Socket, attributes, netfilter};
+use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
 
 const GET_CHAIN: u16 = nftables(libc::NFT_MSG_GETCHAIN);
 const GET_RULE: u16 = nftables(libc::NFT_MSG_GETRULE);
@@ -40,7 +40,7 @@ impl Traffic {
 
     /// Whether a rule mentions it. The interface prefix or port that a rule compares with is in its encoding as an attribute of
     /// exactly that length.
-    fn is_mentioned(self, rule: &[u8]) -> bool {
+    fn is_referenced(self, rule: &[u8]) -> bool {
         let value = match self {
             Self::Forwarded(prefix) => prefix.as_bytes().to_vec(),
             Self::ToPort(port) => port.to_be_bytes().to_vec(),
@@ -66,14 +66,15 @@ struct Chain {
 pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for Chain { family, table, name, drops } in chains(socket, traffic.hook())? {
-        let (mut is_mentioned, mut blocks) = (false, drops);
+        let (mut is_referenced, mut blocks) = (false, drops);
         dump(socket, GET_RULE, (family.0, Some(&table)), |_, rule| {
-            if text(rule, NFTA_RULE_TABLE).as_ref() == Some(&table) {
-                is_mentioned |= traffic.is_mentioned(rule);
-                blocks |= text(rule, NFTA_RULE_CHAIN).as_ref() == Some(&name) && blocks_all(rule);
+            if string_attribute(rule, NFTA_RULE_TABLE).as_ref() == Some(&table) {
+                is_referenced |= traffic.is_referenced(rule);
+                blocks |= string_attribute(rule, NFTA_RULE_CHAIN).as_ref() == Some(&name)
+                    && blocks_all(rule);
             }
         })?;
-        if blocks && !is_mentioned {
+        if blocks && !is_referenced {
             names.push(format!("{} {table} {name}", family.1));
         }
     }
@@ -84,14 +85,17 @@ pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<V
 fn chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
     let mut chains = Vec::new();
     dump(socket, GET_CHAIN, (libc::NFPROTO_UNSPEC as u8, None), |family, chain| {
-        let point = value(chain, NFTA_CHAIN_HOOK).and_then(|h| value(h, NFTA_HOOK_HOOKNUM));
+        let point = find_attribute(chain, NFTA_CHAIN_HOOK)
+            .and_then(|h| find_attribute(h, NFTA_HOOK_HOOKNUM));
         let family = FAMILIES.iter().find(|(number, _)| *number == family);
-        if let (Some(family), Some(table), Some(name)) =
-            (family, text(chain, NFTA_CHAIN_TABLE), text(chain, NFTA_CHAIN_NAME))
-            && point.and_then(number) == Some(hook as u32)
+        if let (Some(family), Some(table), Some(name)) = (
+            family,
+            string_attribute(chain, NFTA_CHAIN_TABLE),
+            string_attribute(chain, NFTA_CHAIN_NAME),
+        ) && point.and_then(parse_u32) == Some(hook as u32)
             && table != TABLE
         {
-            let policy = value(chain, NFTA_CHAIN_POLICY).and_then(number);
+            let policy = find_attribute(chain, NFTA_CHAIN_POLICY).and_then(parse_u32);
             let drops = policy == Some(libc::NF_DROP as u32);
             chains.push(Chain { family: *family, table, name, drops });
         }
@@ -101,18 +105,22 @@ fn chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
 
 /// Whether the rule drops or rejects every packet that reaches it.
 fn blocks_all(rule: &[u8]) -> bool {
-    let expressions = value(rule, NFTA_RULE_EXPRESSIONS).into_iter().flat_map(attributes);
+    let expressions = find_attribute(rule, NFTA_RULE_EXPRESSIONS).into_iter().flat_map(attributes);
     let mut blocks = false;
     for (_, expression) in expressions {
-        let data = value(expression, NFTA_EXPR_DATA).unwrap_or_default();
-        match text(expression, NFTA_EXPR_NAME).as_deref() {
+        let data = find_attribute(expression, NFTA_EXPR_DATA).unwrap_or_default();
+        match string_attribute(expression, NFTA_EXPR_NAME).as_deref() {
             Some("counter" | "log") => {}
             Some("reject") => blocks = true,
             // A target of `iptables`, whose first attribute is its name.
-            Some("target") if text(data, 1).as_deref() == Some("REJECT") => blocks = true,
+            Some("target") if string_attribute(data, 1).as_deref() == Some("REJECT") => {
+                blocks = true
+            }
             Some("immediate") => {
-                let code = IMMEDIATE_VERDICT.iter().try_fold(data, |data, kind| value(data, *kind));
-                blocks = code.and_then(number) == Some(libc::NF_DROP as u32);
+                let code = IMMEDIATE_VERDICT
+                    .iter()
+                    .try_fold(data, |data, kind| find_attribute(data, *kind));
+                blocks = code.and_then(parse_u32) == Some(libc::NF_DROP as u32);
             }
             // Any other expression is a condition: the rule is for some packets only.
             _ => return false,
@@ -121,11 +129,11 @@ fn blocks_all(rule: &[u8]) -> bool {
     blocks
 }
 
-fn value(attributes_of: &[u8], kind: u16) -> Option<&[u8]> {
-    attributes(attributes_of).find(|(found, _)| *found == kind).map(|(_, value)| value)
+fn find_attribute(bytes: &[u8], kind: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(attribute_kind, _)| *attribute_kind == kind).map(|(_, value)| value)
 }
 
-fn number(value: &[u8]) -> Option<u32> {
+fn parse_u32(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_be_bytes)
 }
 
@@ -134,12 +142,14 @@ fn dump(
     socket: &Socket,
     kind: u16,
     (family, table): (u8, Option<&str>),
-    mut each: impl FnMut(u8, &[u8]),
+    mut callback: impl FnMut(u8, &[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
+    request.netfilter_message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
         table.iter().for_each(|table| body.string(NFTA_TABLE_NAME, table));
     });
     socket.send(&request)?;
-    socket.receive(1, |body| each(body.first().copied().unwrap_or_default(), netfilter(body)))
+    socket.receive(1, |body| {
+        callback(body.first().copied().unwrap_or_default(), netfilter_payload(body))
+    })
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::uapi::*;
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes, blocking, netfilter};
+use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload, run_blocking};
 
 const GET: u16 = conntrack(IPCTNL_MSG_CT_GET);
 const DELETE: u16 = conntrack(IPCTNL_MSG_CT_DELETE);
@@ -41,7 +41,7 @@ pub(crate) struct Flow {
 
 impl Flow {
     /// The flow was made by, or leads to, this container.
-    pub fn touches(&self, address: Ipv4Addr) -> bool {
+    pub fn involves(&self, address: Ipv4Addr) -> bool {
         self.original.source == address || self.reply.source == address
     }
 }
@@ -61,46 +61,50 @@ impl Flows {
         &self,
         is_stale: impl Fn(&Flow) -> bool + Send + 'static,
     ) -> Result<usize> {
-        self.delete_of(IPV4, is_stale).await
+        self.delete_family(IPV4, is_stale).await
     }
 
     /// Deletes the flows that `is_stale` picks, of IPv4 and IPv6; returns how many.
     pub async fn delete(&self, is_stale: impl Fn(&Flow) -> bool + Send + 'static) -> Result<usize> {
-        self.delete_of(ANY, is_stale).await
+        self.delete_family(ANY, is_stale).await
     }
 
-    async fn delete_of(
+    async fn delete_family(
         &self,
         family: u8,
         is_stale: impl Fn(&Flow) -> bool + Send + 'static,
     ) -> Result<usize> {
         let socket = Arc::clone(&self.0);
-        let work = move || delete_on(&socket.lock(), family, &is_stale);
-        blocking(work).await?.context(|| "delete tracked flows".to_owned())
+        let task = move || delete_matching(&socket.lock(), family, &is_stale);
+        run_blocking(task).await?.context(|| "delete tracked flows".to_owned())
     }
 }
 
-fn delete_on(socket: &Socket, family: u8, is_stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+fn delete_matching(
+    socket: &Socket,
+    family: u8,
+    is_stale: impl Fn(&Flow) -> bool,
+) -> io::Result<usize> {
     if count(socket)? == 0 {
         return Ok(0);
     }
     let mut request = Buffer::default();
-    request.message(GET, NLM_F_DUMP, 1, (family, 0), |_| {});
+    request.netfilter_message(GET, NLM_F_DUMP, 1, (family, 0), |_| {});
     let mut flows = Vec::new();
     socket.send(&request)?;
     socket.receive(1, |body| {
         let family = body.first().copied().unwrap_or_default();
-        let flow = read(netfilter(body)).filter(|flow| is_stale(flow));
+        let flow = parse_flow(netfilter_payload(body)).filter(|flow| is_stale(flow));
         flows.extend(flow.map(|flow| (family, flow)));
     })?;
     let mut deleted = 0;
     for (family, flow) in &flows {
         let mut request = Buffer::default();
-        request.message(DELETE, NLM_F_ACK, 2, (*family, 0), |body| {
+        request.netfilter_message(DELETE, NLM_F_ACK, 2, (*family, 0), |body| {
             body.nested(CTA_TUPLE_ORIG, |tuple| tuple.raw(&flow.key));
             body.attribute(CTA_ID, &flow.id);
         });
-        match socket.ask(&request, 2) {
+        match socket.query(&request, 2) {
             // It has ended by itself in the meantime.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
             Err(error) => return Err(error),
@@ -114,23 +118,23 @@ fn delete_on(socket: &Socket, family: u8, is_stale: impl Fn(&Flow) -> bool) -> i
 /// machine.
 fn count(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
-    request.message(GET_STATS, NLM_F_ACK, 1, (ANY, 0), |_| {});
-    let answer = socket.ask(&request, 1)?;
-    let entries = attributes(&answer).find(|(kind, _)| *kind == CTA_STATS_GLOBAL_ENTRIES);
+    request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY, 0), |_| {});
+    let response = socket.query(&request, 1)?;
+    let entries = attributes(&response).find(|(kind, _)| *kind == CTA_STATS_GLOBAL_ENTRIES);
     let entries = entries.and_then(|(_, value)| value.try_into().ok());
     entries.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("no number of flows"))
 }
 
-fn read(bytes: &[u8]) -> Option<Flow> {
+fn parse_flow(bytes: &[u8]) -> Option<Flow> {
     let (mut original, mut reply) = (None, None);
     let (mut key, mut id) = (Vec::new(), Vec::new());
     for (kind, value) in attributes(bytes) {
         match kind {
             CTA_TUPLE_ORIG => {
-                original = tuple(value);
+                original = parse_tuple(value);
                 key = value.to_vec();
             }
-            CTA_TUPLE_REPLY => reply = tuple(value),
+            CTA_TUPLE_REPLY => reply = parse_tuple(value),
             CTA_ID => id = value.to_vec(),
             _ => {}
         }
@@ -138,18 +142,18 @@ fn read(bytes: &[u8]) -> Option<Flow> {
     Some(Flow { original: original?, reply: reply?, key, id })
 }
 
-fn tuple(bytes: &[u8]) -> Option<Tuple> {
+fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {
     let (mut source, mut destination) = (None, None);
     let (mut protocol, mut source_port, mut destination_port) = (0, 0, 0);
     for (kind, value) in attributes(bytes) {
         for (part, value) in attributes(value) {
             match (kind, part) {
                 // An IPv6 address has the IPv4 one in its last four bytes.
-                (CTA_TUPLE_IP, CTA_IP_V4_SRC | CTA_IP_V6_SRC) => source = ipv4(value),
-                (CTA_TUPLE_IP, CTA_IP_V4_DST | CTA_IP_V6_DST) => destination = ipv4(value),
+                (CTA_TUPLE_IP, CTA_IP_V4_SRC | CTA_IP_V6_SRC) => source = parse_ipv4(value),
+                (CTA_TUPLE_IP, CTA_IP_V4_DST | CTA_IP_V6_DST) => destination = parse_ipv4(value),
                 (CTA_TUPLE_PROTO, CTA_PROTO_NUM) => protocol = value.first().copied()?,
-                (CTA_TUPLE_PROTO, CTA_PROTO_SRC_PORT) => source_port = port(value)?,
-                (CTA_TUPLE_PROTO, CTA_PROTO_DST_PORT) => destination_port = port(value)?,
+                (CTA_TUPLE_PROTO, CTA_PROTO_SRC_PORT) => source_port = parse_port(value)?,
+                (CTA_TUPLE_PROTO, CTA_PROTO_DST_PORT) => destination_port = parse_port(value)?,
                 _ => {}
             }
         }
@@ -158,10 +162,10 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
     Some(Tuple { source, destination, protocol, source_port, destination_port })
 }
 
-fn ipv4(value: &[u8]) -> Option<Ipv4Addr> {
+fn parse_ipv4(value: &[u8]) -> Option<Ipv4Addr> {
     value.last_chunk::<4>().copied().map(Ipv4Addr::from)
 }
 
-fn port(value: &[u8]) -> Option<u16> {
+fn parse_port(value: &[u8]) -> Option<u16> {
     value.try_into().ok().map(u16::from_be_bytes)
 }

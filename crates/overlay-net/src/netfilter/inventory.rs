@@ -9,7 +9,7 @@ use netlink_packet_core::NLM_F_DUMP;
 
 use super::TABLE;
 use super::uapi::*;
-use crate::netlink::message::{Buffer, Socket, attributes, netfilter};
+use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
 
 const GET_CHAIN: u16 = nftables(libc::NFT_MSG_GETCHAIN);
 const GET_RULE: u16 = nftables(libc::NFT_MSG_GETRULE);
@@ -29,26 +29,36 @@ struct Kind {
     /// The attribute that names an object.
     name: u16,
     /// The attribute that counts the objects which use this one. It changes with them, and is left out of the digest.
-    users: Option<u16>,
+    use_count: Option<u16>,
 }
 
 const KINDS: [Kind; 4] = [
-    Kind { request: GET_CHAIN, title: "chain", name: NFTA_CHAIN_NAME, users: Some(NFTA_CHAIN_USE) },
-    Kind { request: GET_RULE, title: "rules of chain", name: NFTA_RULE_CHAIN, users: None },
-    Kind { request: GET_SET, title: "set", name: NFTA_SET_NAME, users: None },
-    Kind { request: GET_OBJECT, title: "timeout", name: NFTA_OBJ_NAME, users: Some(NFTA_OBJ_USE) },
+    Kind {
+        request: GET_CHAIN,
+        title: "chain",
+        name: NFTA_CHAIN_NAME,
+        use_count: Some(NFTA_CHAIN_USE),
+    },
+    Kind { request: GET_RULE, title: "rules of chain", name: NFTA_RULE_CHAIN, use_count: None },
+    Kind { request: GET_SET, title: "set", name: NFTA_SET_NAME, use_count: None },
+    Kind {
+        request: GET_OBJECT,
+        title: "timeout",
+        name: NFTA_OBJ_NAME,
+        use_count: Some(NFTA_OBJ_USE),
+    },
 ];
 
 impl Inventory {
     /// Reads the tables of both families.
     pub fn read(socket: &Socket) -> io::Result<Self> {
-        let mut all = BTreeMap::new();
+        let mut digests = BTreeMap::new();
         for (family, version) in [(libc::NFPROTO_IPV4, ""), (libc::NFPROTO_IPV6, " for IPv6")] {
             let family = family as u8;
             let mut sets = Vec::new();
-            for Kind { request, title, name, users } in KINDS {
+            for Kind { request, title, name, use_count } in KINDS {
                 dump(socket, request, family, None, |object| {
-                    let Some(name) = text(object, name) else { return };
+                    let Some(name) = string_attribute(object, name) else { return };
                     if request == GET_SET {
                         // Unnamed maps cannot be changed: they go with their rules.
                         if flags(object) & libc::NFT_SET_ANONYMOUS as u32 != 0 {
@@ -56,8 +66,8 @@ impl Inventory {
                         }
                         sets.push(name.clone());
                     }
-                    let own = attributes(object).filter(|(kind, _)| Some(*kind) != users);
-                    add(&mut all, format!("{title} {name}{version}"), own);
+                    let hashed = attributes(object).filter(|(kind, _)| Some(*kind) != use_count);
+                    update_digest(&mut digests, format!("{title} {name}{version}"), hashed);
                 })?;
             }
             for set in sets {
@@ -65,33 +75,33 @@ impl Inventory {
                 dump(socket, GET_ELEMENTS, family, Some(&set), |part| {
                     let lists =
                         attributes(part).filter(|(kind, _)| *kind == NFTA_SET_ELEM_LIST_ELEMENTS);
-                    let each = lists.flat_map(|(_, list)| attributes(list));
-                    elements.extend(each.map(|(_, element)| element.to_vec()));
+                    let items = lists.flat_map(|(_, list)| attributes(list));
+                    elements.extend(items.map(|(_, element)| element.to_vec()));
                 })?;
                 // The kernel may list them in another order next time.
                 elements.sort_unstable();
                 let elements = elements.iter().map(|element| (NFTA_LIST_ELEM, element.as_slice()));
-                add(&mut all, format!("set {set}{version}"), elements);
+                update_digest(&mut digests, format!("set {set}{version}"), elements);
             }
         }
-        Ok(Self(all))
+        Ok(Self(digests))
     }
 
     /// Names of the objects that are not the same in both.
-    pub fn differences(&self, now: &Self) -> Vec<String> {
-        let lost = self.0.iter().filter(|(name, digest)| now.0.get(*name) != Some(digest));
-        let added = now.0.keys().filter(|name| !self.0.contains_key(*name));
-        lost.map(|(name, _)| name).chain(added).cloned().collect()
+    pub fn differences(&self, current: &Self) -> Vec<String> {
+        let changed = self.0.iter().filter(|(name, digest)| current.0.get(*name) != Some(digest));
+        let added = current.0.keys().filter(|name| !self.0.contains_key(*name));
+        changed.map(|(name, _)| name).chain(added).cloned().collect()
     }
 }
 
 /// Mixes more attributes into the digest of an object.
-fn add<'a>(
-    all: &mut BTreeMap<String, u64>,
+fn update_digest<'a>(
+    digests: &mut BTreeMap<String, u64>,
     name: String,
     attributes: impl Iterator<Item = (u16, &'a [u8])>,
 ) {
-    let digest = all.entry(name).or_default();
+    let digest = digests.entry(name).or_default();
     let mut hasher = DefaultHasher::new();
     digest.hash(&mut hasher);
     attributes.for_each(|attribute| attribute.hash(&mut hasher));
@@ -104,32 +114,32 @@ fn dump(
     kind: u16,
     family: u8,
     set: Option<&str>,
-    mut each: impl FnMut(&[u8]),
+    mut callback: impl FnMut(&[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
+    request.netfilter_message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
         body.string(NFTA_TABLE_NAME, TABLE);
         if let Some(set) = set {
             body.string(NFTA_SET_ELEM_LIST_SET, set);
         }
     });
     socket.send(&request)?;
-    let told = socket.receive(1, |body| {
-        let object = netfilter(body);
-        if text(object, NFTA_TABLE_NAME).as_deref() == Some(TABLE) {
-            each(object);
+    let result = socket.receive(1, |body| {
+        let object = netfilter_payload(body);
+        if string_attribute(object, NFTA_TABLE_NAME).as_deref() == Some(TABLE) {
+            callback(object);
         }
     });
-    match told {
+    match result {
         // There is no such table.
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(()),
-        told => told,
+        result => result,
     }
 }
 
 /// The text of an attribute.
-pub(super) fn text(object: &[u8], at: u16) -> Option<String> {
-    let (_, value) = attributes(object).find(|(kind, _)| *kind == at)?;
+pub(super) fn string_attribute(object: &[u8], attribute_kind: u16) -> Option<String> {
+    let (_, value) = attributes(object).find(|(kind, _)| *kind == attribute_kind)?;
     Some(String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned())
 }
 

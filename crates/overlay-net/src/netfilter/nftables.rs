@@ -12,7 +12,7 @@ use super::inventory::Inventory;
 use super::uapi::{NFTA_GEN_ID, nftables};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes, blocking};
+use crate::netlink::message::{Buffer, Socket, attributes, run_blocking};
 
 const GET_GENERATION: u16 = nftables(libc::NFT_MSG_GETGEN);
 
@@ -53,10 +53,10 @@ impl Nftables {
     pub async fn state(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
         let (socket, committed) = (Arc::clone(&self.socket), committed.clone());
-        let compared = blocking(move || {
+        let task = run_blocking(move || {
             let socket = socket.lock();
-            let now = generation(&socket)?;
-            if now == committed.generation {
+            let current = generation(&socket)?;
+            if current == committed.generation {
                 return io::Result::Ok((TableState::Unchanged, Some(committed)));
             }
             let Some(before) = committed.inventory else {
@@ -67,25 +67,25 @@ impl Nftables {
                 return Ok((TableState::Changed(differences), None));
             }
             // Only other tables were changed. A transaction that came while this read them is found by the next comparison.
-            let committed = Committed { generation: now, inventory: Some(before) };
+            let committed = Committed { generation: current, inventory: Some(before) };
             Ok((TableState::Unchanged, Some(committed)))
         });
-        let (state, committed) = compared.await?.context(|| "read the rules".to_owned())?;
+        let (state, committed) = task.await?.context(|| "read the rules".to_owned())?;
         self.committed = committed;
         Ok(state)
     }
 
     /// Reads what the table holds, so that a later change by another program can be named.
-    pub async fn remember(&mut self) -> Result<()> {
+    pub async fn capture_inventory(&mut self) -> Result<()> {
         let is_missing = |committed: &&Committed| committed.inventory.is_none();
         let Some(committed) = self.committed.as_ref().filter(is_missing) else { return Ok(()) };
         let (socket, before) = (Arc::clone(&self.socket), committed.generation);
-        let read = blocking(move || {
+        let task = run_blocking(move || {
             let socket = socket.lock();
             let inventory = Inventory::read(&socket)?;
             io::Result::Ok((generation(&socket)? == before).then_some(inventory))
         });
-        let inventory = read.await?.context(|| "read the rules".to_owned())?;
+        let inventory = task.await?.context(|| "read the rules".to_owned())?;
         self.committed = Some(Committed { generation: before, inventory });
         Ok(())
     }
@@ -93,15 +93,15 @@ impl Nftables {
     /// Chains of other programs that block this traffic, as `ip filter FORWARD`.
     pub async fn blocking_chains(&self, traffic: Traffic) -> Result<Vec<String>> {
         let socket = Arc::clone(&self.socket);
-        let read = blocking(move || blocking_chains(&socket.lock(), traffic));
-        read.await?.context(|| "read the host's firewall".to_owned())
+        let task = run_blocking(move || blocking_chains(&socket.lock(), traffic));
+        task.await?.context(|| "read the host's firewall".to_owned())
     }
 
     /// Commits a transaction. If it fails, nothing is changed and the state is unknown.
-    pub async fn commit(&mut self, batch: Batch, what: impl Fn() -> String) -> Result<()> {
+    pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
         let socket = Arc::clone(&self.socket);
-        let done = blocking(move || {
+        let task = run_blocking(move || {
             let socket = socket.lock();
             let before = generation(&socket)?;
             batch.commit(&socket)?;
@@ -109,7 +109,7 @@ impl Nftables {
             // Another program's transaction in between may have changed the table.
             io::Result::Ok((after == before.wrapping_add(1)).then_some(after))
         });
-        let generation = done.await?.context(what)?;
+        let generation = task.await?.context(operation)?;
         self.committed = generation.map(|generation| Committed { generation, inventory: None });
         Ok(())
     }
@@ -117,9 +117,15 @@ impl Nftables {
 
 fn generation(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
-    request.message(GET_GENERATION, NLM_F_ACK, 1, (libc::NFPROTO_UNSPEC as u8, 0), |_| {});
-    let answer = socket.ask(&request, 1)?;
-    let id = attributes(&answer).find(|(kind, _)| *kind == NFTA_GEN_ID);
+    request.netfilter_message(
+        GET_GENERATION,
+        NLM_F_ACK,
+        1,
+        (libc::NFPROTO_UNSPEC as u8, 0),
+        |_| {},
+    );
+    let response = socket.query(&request, 1)?;
+    let id = attributes(&response).find(|(kind, _)| *kind == NFTA_GEN_ID);
     let id = id.and_then(|(_, value)| <[u8; 4]>::try_from(value).ok());
     id.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("no generation in the answer"))
 }

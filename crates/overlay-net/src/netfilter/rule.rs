@@ -11,13 +11,14 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use self::expression::{
-    DESTINATION, DESTINATION_PORT, FIRST, NO_USER, SOURCE, TCP_FLAGS, TCP_SYN, VERDICT, VNI,
+    DESTINATION, DESTINATION_PORT, FIRST_REGISTER, NO_USER, SOURCE, TCP_FLAGS, TCP_SYN, VERDICT,
+    VNI,
 };
 use super::uapi::*;
 use crate::netlink::message::Buffer;
 
 /// Name pattern of an unnamed map; the kernel fills in the number.
-pub(super) const UNNAMED: &str = "__map%d";
+pub(super) const ANONYMOUS_MAP: &str = "__map%d";
 
 const ICMP_PORT_UNREACHABLE: u8 = 3;
 
@@ -41,7 +42,7 @@ impl Rule {
 
     /// Came in by another interface than this.
     pub fn iifname_is_not(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_IIFNAME, 0).differs(&padded(name))
+        self.meta(libc::NFT_META_IIFNAME, 0).not_equals(&padded(name))
     }
 
     /// Came in by an interface whose name begins so.
@@ -56,7 +57,7 @@ impl Rule {
 
     /// Goes out by another interface than this.
     pub fn oifname_is_not(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).differs(&padded(name))
+        self.meta(libc::NFT_META_OIFNAME, 0).not_equals(&padded(name))
     }
 
     /// Goes out by an interface whose name begins so.
@@ -66,19 +67,19 @@ impl Rule {
 
     /// Goes out by an interface whose name does not begin so.
     pub fn oifname_prefix_is_not(self, prefix: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).differs(prefix.as_bytes())
+        self.meta(libc::NFT_META_OIFNAME, 0).not_equals(prefix.as_bytes())
     }
 
     pub fn saddr_in(self, subnet: Ipv4Net) -> Self {
-        self.load_saddr().within(subnet)
+        self.load_saddr().in_subnet(subnet)
     }
 
     pub fn daddr_in(self, subnet: Ipv4Net) -> Self {
-        self.load_daddr().within(subnet)
+        self.load_daddr().in_subnet(subnet)
     }
 
     pub fn daddr_is_not(self, address: Ipv4Addr) -> Self {
-        self.load_daddr().differs(&address.octets())
+        self.load_daddr().not_equals(&address.octets())
     }
 
     /// UDP to this port.
@@ -109,14 +110,14 @@ impl Rule {
     pub fn has_socket(self) -> Self {
         self.expression("socket", |body| {
             // Whatever the answer is: without a socket, the rule does not match.
-            body.number(NFTA_SOCKET_KEY, NFT_SOCKET_TRANSPARENT);
-            body.number(NFTA_SOCKET_DREG, FIRST);
+            body.be32(NFTA_SOCKET_KEY, NFT_SOCKET_TRANSPARENT);
+            body.be32(NFTA_SOCKET_DREG, FIRST_REGISTER);
         })
     }
 
     /// Was sent by a program of this namespace. Packets that the kernel makes itself have no user.
-    pub fn sent_by_program(self) -> Self {
-        self.meta(libc::NFT_META_SKUID, 0).differs(&NO_USER.to_ne_bytes())
+    pub fn sent_by_process(self) -> Self {
+        self.meta(libc::NFT_META_SKUID, 0).not_equals(&NO_USER.to_ne_bytes())
     }
 
     /// Is addressed to this machine.
@@ -126,15 +127,15 @@ impl Rule {
 
     /// Is not forwarded to another machine. Besides packets to this machine that is true of broadcasts and multicasts.
     pub fn daddr_is_not_unicast(self) -> Self {
-        self.load_daddr_type().differs(&u32::from(libc::RTN_UNICAST).to_ne_bytes())
+        self.load_daddr_type().not_equals(&u32::from(libc::RTN_UNICAST).to_ne_bytes())
     }
 
     /// Came from an address, of either family, to which no route leads back by the same interface.
-    pub fn saddr_has_no_route_back(self) -> Self {
+    pub fn saddr_has_no_reverse_path(self) -> Self {
         let route = self.expression("fib", |body| {
-            body.number(NFTA_FIB_DREG, FIRST);
-            body.number(NFTA_FIB_RESULT, NFT_FIB_RESULT_OIF);
-            body.number(NFTA_FIB_FLAGS, NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF);
+            body.be32(NFTA_FIB_DREG, FIRST_REGISTER);
+            body.be32(NFTA_FIB_RESULT, NFT_FIB_RESULT_OIF);
+            body.be32(NFTA_FIB_FLAGS, NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF);
         });
         route.equals(&[0; 4])
     }
@@ -178,8 +179,8 @@ impl Rule {
     pub fn not_in_set(self, set: &str) -> Self {
         self.expression("lookup", |body| {
             body.string(NFTA_LOOKUP_SET, set);
-            body.number(NFTA_LOOKUP_SREG, FIRST);
-            body.number(NFTA_LOOKUP_FLAGS, libc::NFT_LOOKUP_F_INV as u32);
+            body.be32(NFTA_LOOKUP_SREG, FIRST_REGISTER);
+            body.be32(NFTA_LOOKUP_FLAGS, libc::NFT_LOOKUP_F_INV as u32);
         })
     }
 
@@ -195,7 +196,7 @@ impl Rule {
 
     /// Loads the value that the map has for the key.
     pub fn load_from(self, map: &str) -> Self {
-        self.lookup(map, None, Some(FIRST))
+        self.lookup(map, None, Some(FIRST_REGISTER))
     }
 
     /// Rewrites the destination to the loaded address, and to the port after it where there is one.
@@ -209,22 +210,22 @@ impl Rule {
     }
 
     /// Rewrites the destination to the address that an unnamed map has for the chosen number.
-    pub fn dnat_to_chosen(self, map: u32, port: Option<u16>) -> Self {
-        self.lookup(UNNAMED, Some(map), Some(FIRST)).dnat_to_port(port)
+    pub fn dnat_to_indexed(self, map: u32, port: Option<u16>) -> Self {
+        self.lookup(ANONYMOUS_MAP, Some(map), Some(FIRST_REGISTER)).dnat_to_port(port)
     }
 
     /// Chooses the next number below `count`, in turn.
-    pub fn choose_in_turn(self, count: usize) -> Self {
+    pub fn select_round_robin(self, count: usize) -> Self {
         self.numgen(libc::NFT_NG_INCREMENTAL, count)
     }
 
     /// Chooses any number below `count`.
-    pub fn choose_at_random(self, count: usize) -> Self {
+    pub fn select_random(self, count: usize) -> Self {
         self.numgen(libc::NFT_NG_RANDOM, count)
     }
 
     /// Chooses a number below `count` that is the same for all packets of a client.
-    pub fn choose_by_saddr(self, count: usize) -> Self {
+    pub fn select_by_saddr(self, count: usize) -> Self {
         self.load_saddr().hash(SOURCE.length, count)
     }
 
@@ -259,7 +260,7 @@ impl Rule {
 /// Writes the verdict "jump to `chain`" as the value of a map's element.
 pub(super) fn jump(data: &mut Buffer, chain: &str) {
     data.nested(NFTA_DATA_VERDICT, |verdict| {
-        verdict.number(NFTA_VERDICT_CODE, libc::NFT_JUMP as u32);
+        verdict.be32(NFTA_VERDICT_CODE, libc::NFT_JUMP as u32);
         verdict.string(NFTA_VERDICT_CHAIN, chain);
     });
 }

@@ -4,7 +4,7 @@
 mod batch;
 mod ipv6;
 mod namespace;
-mod neighbour;
+mod neighbor;
 mod policy_route;
 mod route;
 mod route_lookup;
@@ -28,9 +28,9 @@ use rtnetlink::{
 };
 
 pub(crate) use self::batch::Batch;
-pub(crate) use self::ipv6::{Neighbour6, Route6};
+pub(crate) use self::ipv6::{Neighbor6, Route6};
 pub(crate) use self::namespace::{NamespaceState, wait_ready_on};
-pub(crate) use self::neighbour::Neighbour;
+pub(crate) use self::neighbor::Neighbor;
 pub(crate) use self::policy_route::{PolicyRoutes, Selector, set_policy_route_here};
 pub(crate) use self::route::{HostRoute, Route, host_routes_here};
 use crate::error::{Context, NetError, Result};
@@ -41,8 +41,8 @@ pub const NAME_MAX: usize = 15;
 
 /// How often a link is checked until it is ready. The kernel's link watcher does that at once, unless the machine is very busy:
 /// this is 2 s.
-const READY_TRIES: u32 = 2000;
-const READY_PAUSE: Duration = Duration::from_millis(1);
+const READY_MAX_ATTEMPTS: u32 = 2000;
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A hardware address.
 pub type Mac = [u8; 6];
@@ -107,14 +107,14 @@ impl Links {
     /// Connects to the namespace. Must be called on a tokio runtime, on which the connection runs.
     pub async fn open(ns: &NetNs) -> Result<Self> {
         let runtime = tokio::runtime::Handle::current();
-        let made = ns.run(move || {
+        let connect = ns.run(move || {
             let _entered = runtime.enter();
             let (connection, handle, _) = rtnetlink::new_connection()?;
             // The task ends when the last handle is dropped.
             runtime.spawn(connection);
             std::io::Result::Ok(handle)
         });
-        let handle = made.await?.context(|| "open a netlink socket".to_owned())?;
+        let handle = connect.await?.context(|| "open a netlink socket".to_owned())?;
         Ok(Self { handle, ns: ns.clone() })
     }
 
@@ -125,11 +125,11 @@ impl Links {
 
     /// The link of that name, if there is one.
     pub async fn find(&self, name: &str) -> Result<Option<Link>> {
-        let mut found = self.handle.link().get().match_name(name).execute();
-        let next = found.try_next().await.context(|| format!("look up link {name}"));
+        let mut stream = self.handle.link().get().match_name(name).execute();
+        let next = stream.try_next().await.context(|| format!("look up link {name}"));
         match next {
-            Ok(link) => Ok(link.map(Link::read)),
-            Err(error) if error.absent() => Ok(None),
+            Ok(link) => Ok(link.map(Link::from_message)),
+            Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -137,50 +137,51 @@ impl Links {
     /// All links of the namespace.
     pub async fn list(&self) -> Result<Vec<Link>> {
         let dump = self.handle.link().get().execute();
-        dump.map_ok(Link::read).try_collect().await.context(|| "list links".to_owned())
+        dump.map_ok(Link::from_message).try_collect().await.context(|| "list links".to_owned())
     }
 
     /// Brings a link up.
     pub async fn set_up(&self, name: &str) -> Result<()> {
-        self.change(LinkUnspec::new_with_name(name).up().build(), || format!("set {name} up")).await
+        self.modify(LinkUnspec::new_with_name(name).up().build(), || format!("set {name} up")).await
     }
 
     /// Takes a link down. Its addresses stay, the routes through it are deleted.
     pub async fn set_down(&self, name: &str) -> Result<()> {
         let message = LinkUnspec::new_with_name(name).down().build();
-        self.change(message, || format!("set {name} down")).await
+        self.modify(message, || format!("set {name} down")).await
     }
 
     /// Sets the MTU of a link.
     pub(crate) async fn set_mtu(&self, name: &str, mtu: u32) -> Result<()> {
         let message = LinkUnspec::new_with_name(name).mtu(mtu).build();
-        self.change(message, || format!("set the MTU of {name} to {mtu}")).await
+        self.modify(message, || format!("set the MTU of {name} to {mtu}")).await
     }
 
     /// Sets the hardware address and the MTU of a link, and brings it up.
     pub(crate) async fn configure(&self, name: &str, mac: Mac, mtu: u32) -> Result<()> {
-        let message = shape(LinkUnspec::new_with_name(name), Some(mac), Some(mtu)).up().build();
-        self.change(message, || format!("set up link {name}")).await
+        let message =
+            with_mac_and_mtu(LinkUnspec::new_with_name(name), Some(mac), Some(mtu)).up().build();
+        self.modify(message, || format!("set up link {name}")).await
     }
 
     /// Waits until a link that is up carries packets. An end of a pair that came up before its peer drops them until the
     /// kernel's link watcher has run.
     pub async fn wait_ready(&self, name: &str) -> Result<()> {
-        for _ in 0..READY_TRIES {
+        for _ in 0..READY_MAX_ATTEMPTS {
             if self.find(name).await?.is_some_and(|link| link.ready) {
                 return Ok(());
             }
-            tokio::time::sleep(READY_PAUSE).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         Err(NetError::kernel(format!("wait for the carrier of link {name}"), nix::Error::ETIMEDOUT))
     }
 
     /// Makes a bridge and brings it up; returns its index.
     pub async fn add_bridge(&self, name: &str) -> Result<u32> {
-        check_name(name)?;
-        let added = self.add(LinkBridge::new(name).up().build(), || format!("add bridge {name}"));
-        match added.await {
-            Err(error) if error.exists() => self.set_up(name).await?,
+        validate_name(name)?;
+        let request = self.add(LinkBridge::new(name).up().build(), || format!("add bridge {name}"));
+        match request.await {
+            Err(error) if error.is_already_exists() => self.set_up(name).await?,
             other => other?,
         }
         self.index(name).await
@@ -191,13 +192,13 @@ impl Links {
     /// The near end is up. The far end is not, as the kernel cannot bring it up before the pair is complete: bring it up in its
     /// namespace, and call [`Links::wait_ready`] for the near end, or the first packets are lost.
     pub async fn add_veth(&self, veth: &Veth<'_>) -> Result<u32> {
-        check_name(veth.name)?;
-        check_name(veth.peer)?;
-        let what = || format!("add link {} with peer {}", veth.name, veth.peer);
-        match self.add(veth.message(), what).await {
-            Err(error) if error.exists() => {
+        validate_name(veth.name)?;
+        validate_name(veth.peer)?;
+        let operation = || format!("add link {} with peer {}", veth.name, veth.peer);
+        match self.add(veth.message(), operation).await {
+            Err(error) if error.is_already_exists() => {
                 self.delete(veth.name).await?;
-                self.add(veth.message(), what).await?;
+                self.add(veth.message(), operation).await?;
             }
             other => other?,
         }
@@ -210,17 +211,17 @@ impl Links {
         &self,
         name: &str,
         vxlan: &Vxlan,
-        shape: (Mac, u32),
+        mac_and_mtu: (Mac, u32),
         target: &NetNs,
     ) -> Result<()> {
-        let (mac, mtu) = shape;
+        let (mac, mtu) = mac_and_mtu;
         let mut message = LinkVxlan::new(name, vxlan.vni).port(vxlan.port).learning(vxlan.learning);
         if let Some(local) = vxlan.local {
             message = message.local(local);
         }
         let message = message.address(mac.to_vec()).mtu(mtu).up().setns_by_fd(target.raw_fd());
-        let what = || format!("add link {name} for VNI {} on port {}", vxlan.vni, vxlan.port);
-        self.add(message.build(), what).await
+        let operation = || format!("add link {name} for VNI {} on port {}", vxlan.vni, vxlan.port);
+        self.add(message.build(), operation).await
     }
 
     /// Makes a macvlan device of the link `parent` in the namespace `target`. It is still down.
@@ -233,16 +234,16 @@ impl Links {
     ) -> Result<()> {
         let index = self.index(parent).await?;
         let message = LinkMacVlan::new(name, index, mode).address(mac.to_vec());
-        let what = || format!("add link {name} on {parent}");
-        self.add(message.setns_by_fd(target.raw_fd()).build(), what).await
+        let operation = || format!("add link {name} on {parent}");
+        self.add(message.setns_by_fd(target.raw_fd()).build(), operation).await
     }
 
     /// Deletes a link, if it is there. The kernel takes about 40 ms for a veth.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let Some(link) = self.find(name).await? else { return Ok(()) };
-        let deleted = self.handle.link().del(link.index).execute().await;
-        match deleted.context(|| format!("delete link {name}")) {
-            Err(error) if error.absent() => Ok(()),
+        let result = self.handle.link().del(link.index).execute().await;
+        match result.context(|| format!("delete link {name}")) {
+            Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
@@ -250,19 +251,19 @@ impl Links {
     /// Gives a link an address, unless it has it.
     pub async fn add_address(&self, name: &str, address: IpAddr, prefix: u8) -> Result<()> {
         let index = self.index(name).await?;
-        self.add_address_at(index, address, prefix, false).await
+        self.add_address_by_index(index, address, prefix, false).await
     }
 
     /// Like [`Links::add_address`], by the link's index. `bare` leaves out the route to the address's own subnet.
-    pub(crate) async fn add_address_at(
+    pub(crate) async fn add_address_by_index(
         &self,
         index: u32,
         address: IpAddr,
         prefix: u8,
-        bare: bool,
+        no_prefix_route: bool,
     ) -> Result<()> {
         let mut request = self.handle.address().add(index, address, prefix).replace();
-        if bare {
+        if no_prefix_route {
             let mut flags = AddressFlags::Noprefixroute;
             if address.is_ipv6() {
                 // The managers give each address to one container only, so there is no duplicate to detect.
@@ -276,10 +277,10 @@ impl Links {
     /// Gives a link an address without a route. Returns whether it was missing.
     pub(crate) async fn ensure_address(&self, link: u32, address: Ipv4Addr) -> Result<bool> {
         let mut request = self.handle.address().add(link, IpAddr::V4(address), 32);
-        let bare = AddressAttribute::Flags(AddressFlags::Noprefixroute);
-        request.message_mut().attributes.push(bare);
+        let flags = AddressAttribute::Flags(AddressFlags::Noprefixroute);
+        request.message_mut().attributes.push(flags);
         match request.execute().await.context(|| format!("add address {address}/32")) {
-            Err(error) if error.exists() => Ok(false),
+            Err(error) if error.is_already_exists() => Ok(false),
             other => other.map(|()| true),
         }
     }
@@ -288,9 +289,9 @@ impl Links {
     pub(crate) async fn delete_address(&self, link: u32, address: Ipv4Addr) -> Result<()> {
         let message =
             AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32).build();
-        let deleted = self.handle.address().del(message).execute().await;
-        match deleted.context(|| format!("delete address {address}")) {
-            Err(error) if error.absent() => Ok(()),
+        let result = self.handle.address().del(message).execute().await;
+        match result.context(|| format!("delete address {address}")) {
+            Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
@@ -304,8 +305,8 @@ impl Links {
             });
             local.map(|address| (message.header.index, address))
         });
-        let all: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
-        Ok(all.into_iter().flatten().collect())
+        let entries: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
+        Ok(entries.into_iter().flatten().collect())
     }
 
     /// Index of a link that must exist.
@@ -315,14 +316,14 @@ impl Links {
         link.map(|link| link.index).ok_or_else(missing)
     }
 
-    async fn add(&self, message: LinkMessage, what: impl Fn() -> String) -> Result<()> {
+    async fn add(&self, message: LinkMessage, operation: impl Fn() -> String) -> Result<()> {
         let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-        self.send(RouteNetlinkMessage::NewLink(message), flags, what).await
+        self.send(RouteNetlinkMessage::NewLink(message), flags, operation).await
     }
 
-    async fn change(&self, message: LinkMessage, what: impl Fn() -> String) -> Result<()> {
+    async fn modify(&self, message: LinkMessage, operation: impl Fn() -> String) -> Result<()> {
         let flags = NLM_F_REQUEST | NLM_F_ACK;
-        self.send(RouteNetlinkMessage::NewLink(message), flags, what).await
+        self.send(RouteNetlinkMessage::NewLink(message), flags, operation).await
     }
 
     /// Sends one request and waits for the kernel's acknowledgement.
@@ -330,16 +331,16 @@ impl Links {
         &self,
         message: RouteNetlinkMessage,
         flags: u16,
-        what: impl Fn() -> String,
+        operation: impl Fn() -> String,
     ) -> Result<()> {
         let mut request = NetlinkMessage::from(message);
         request.header.flags = flags;
-        let mut answers = self.handle.clone().request(request).context(&what)?;
-        while let Some(answer) = answers.next().await {
-            if let NetlinkPayload::Error(error) = answer.payload
+        let mut responses = self.handle.clone().request(request).context(&operation)?;
+        while let Some(response) = responses.next().await {
+            if let NetlinkPayload::Error(error) = response.payload
                 && error.code.is_some()
             {
-                return Err(NetError::kernel(what(), error.to_io()));
+                return Err(NetError::kernel(operation(), error.to_io()));
             }
         }
         Ok(())
@@ -347,7 +348,7 @@ impl Links {
 }
 
 impl Link {
-    fn read(message: LinkMessage) -> Self {
+    fn from_message(message: LinkMessage) -> Self {
         let up = message.header.flags.contains(LinkFlags::Up);
         let mut link = Self { index: message.header.index, up, ..Self::default() };
         for attribute in message.attributes {
@@ -357,7 +358,7 @@ impl Link {
                 LinkAttribute::OperState(state) => link.ready = state == State::Up,
                 LinkAttribute::Address(mac) => link.mac = mac.try_into().ok(),
                 LinkAttribute::LinkInfo(infos) => {
-                    link.vxlan = infos.iter().find_map(read_vxlan);
+                    link.vxlan = infos.iter().find_map(parse_vxlan);
                     link.tap = infos.contains(&LinkInfo::Kind(InfoKind::Tun));
                 }
                 _ => {}
@@ -367,7 +368,7 @@ impl Link {
     }
 }
 
-fn read_vxlan(info: &LinkInfo) -> Option<Vxlan> {
+fn parse_vxlan(info: &LinkInfo) -> Option<Vxlan> {
     let LinkInfo::Data(InfoData::Vxlan(data)) = info else { return None };
     let mut vxlan = Vxlan::default();
     for item in data {
@@ -384,22 +385,23 @@ fn read_vxlan(info: &LinkInfo) -> Option<Vxlan> {
 
 impl Veth<'_> {
     fn message(&self) -> LinkMessage {
-        let mut peer = shape(LinkUnspec::new_with_name(self.peer), self.peer_mac, self.mtu);
+        let mut peer =
+            with_mac_and_mtu(LinkUnspec::new_with_name(self.peer), self.peer_mac, self.mtu);
         peer = peer.setns_by_fd(self.peer_ns.raw_fd());
         if let Some(gso_max) = self.gso_max {
             peer = peer.append_extra_attribute(LinkAttribute::GsoMaxSize(gso_max));
         }
-        let mut near = LinkVeth::new(self.name, self.peer)
+        let mut local = LinkVeth::new(self.name, self.peer)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer.build())));
-        near = shape(near, self.mac, self.mtu).up();
+        local = with_mac_and_mtu(local, self.mac, self.mtu).up();
         if let Some(controller) = self.controller {
-            near = near.controller(controller);
+            local = local.controller(controller);
         }
-        near.build()
+        local.build()
     }
 }
 
-fn shape<T>(
+fn with_mac_and_mtu<T>(
     builder: LinkMessageBuilder<T>,
     mac: Option<Mac>,
     mtu: Option<u32>,
@@ -414,9 +416,9 @@ fn shape<T>(
     }
 }
 
-fn check_name(name: &str) -> Result<()> {
-    let plain = |c: char| c.is_ascii_graphic() && c != '/' && c != ':';
-    if name.is_empty() || name.len() > NAME_MAX || !name.chars().all(plain) {
+fn validate_name(name: &str) -> Result<()> {
+    let is_valid = |c: char| c.is_ascii_graphic() && c != '/' && c != ':';
+    if name.is_empty() || name.len() > NAME_MAX || !name.chars().all(is_valid) {
         return Err(NetError::Invalid(format!(
             "link name {name:?} is not 1 to {NAME_MAX} plain characters"
         )));

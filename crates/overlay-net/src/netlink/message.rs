@@ -16,17 +16,17 @@ use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
 
 // Size of `struct nlmsghdr`, and the offsets of its fields.
-const HEADER: usize = 16;
-const LENGTH_AT: usize = 0;
-const TYPE_AT: usize = 4;
-const FLAGS_AT: usize = 6;
-const SEQUENCE_AT: usize = 8;
+const HEADER_LEN: usize = 16;
+const LENGTH_OFFSET: usize = 0;
+const TYPE_OFFSET: usize = 4;
+const FLAGS_OFFSET: usize = 6;
+const SEQUENCE_OFFSET: usize = 8;
 /// Size of `struct nfgenmsg`, which netfilter's messages have after it.
-const NETFILTER_HEADER: usize = 4;
+const NETFILTER_HEADER_LEN: usize = 4;
 /// Size of a socket's send buffer. A transaction of nftables is one datagram: this has room for some 20,000 services.
-const SEND_BUFFER: usize = 32 << 20;
+const SEND_BUFFER_SIZE: usize = 32 << 20;
 /// Size of the buffer for answers: the kernel sends at most 32 KiB of a list at a time.
-const RECEIVE: usize = 64 << 10;
+const RECV_BUFFER_SIZE: usize = 64 << 10;
 
 /// A growing sequence of messages or attributes.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +38,7 @@ pub(crate) struct Socket(OwnedFd);
 
 impl Buffer {
     /// Appends a netfilter message. `header` is its family and resource, and `body` writes its attributes.
-    pub fn message(
+    pub fn netfilter_message(
         &mut self,
         kind: u16,
         flags: u16,
@@ -47,14 +47,20 @@ impl Buffer {
         body: impl FnOnce(&mut Self),
     ) {
         let (family, [high, low]) = (header.0, header.1.to_be_bytes());
-        self.plain(kind, flags, sequence, |message| {
+        self.netlink_message(kind, flags, sequence, |message| {
             message.raw(&[family, 0, high, low]);
             body(message);
         });
     }
 
     /// Appends a message of any type. `body` writes everything that follows the netlink header.
-    pub fn plain(&mut self, kind: u16, flags: u16, sequence: u32, body: impl FnOnce(&mut Self)) {
+    pub fn netlink_message(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        sequence: u32,
+        body: impl FnOnce(&mut Self),
+    ) {
         let start = self.0.len();
         self.0.extend([0; 4]);
         self.0.extend(kind.to_ne_bytes());
@@ -63,17 +69,17 @@ impl Buffer {
         self.0.extend([0; 4]);
         body(self);
         let length = (self.0.len() - start) as u32;
-        let length_at = start + LENGTH_AT;
-        self.0[length_at..length_at + 4].copy_from_slice(&length.to_ne_bytes());
+        let length_offset = start + LENGTH_OFFSET;
+        self.0[length_offset..length_offset + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
     /// Gives the message that begins at `start` this sequence number, and requests its acknowledgement.
     pub fn finish(&mut self, start: usize, sequence: u32) {
-        let flags = start + FLAGS_AT;
+        let flags = start + FLAGS_OFFSET;
         let old = u16::from_ne_bytes([self.0[flags], self.0[flags + 1]]);
         self.0[flags..flags + 2].copy_from_slice(&(old | NLM_F_ACK).to_ne_bytes());
-        let sequence_at = start + SEQUENCE_AT;
-        self.0[sequence_at..sequence_at + 4].copy_from_slice(&sequence.to_ne_bytes());
+        let sequence_offset = start + SEQUENCE_OFFSET;
+        self.0[sequence_offset..sequence_offset + 4].copy_from_slice(&sequence.to_ne_bytes());
     }
 
     pub fn len(&self) -> usize {
@@ -89,18 +95,18 @@ impl Buffer {
     }
 
     pub fn attribute(&mut self, kind: u16, value: &[u8]) {
-        self.open(kind, value.len());
+        self.attribute_header(kind, value.len());
         self.0.extend(value);
         self.pad();
     }
 
     /// Appends a 32-bit number in network order, as nftables have it.
-    pub fn number(&mut self, kind: u16, value: u32) {
+    pub fn be32(&mut self, kind: u16, value: u32) {
         self.attribute(kind, &value.to_be_bytes());
     }
 
     pub fn string(&mut self, kind: u16, value: &str) {
-        self.open(kind, value.len() + 1);
+        self.attribute_header(kind, value.len() + 1);
         self.0.extend(value.as_bytes());
         self.0.push(0);
         self.pad();
@@ -108,13 +114,13 @@ impl Buffer {
 
     pub fn nested(&mut self, kind: u16, body: impl FnOnce(&mut Self)) {
         let start = self.0.len();
-        self.open(kind | NLA_F_NESTED, 0);
+        self.attribute_header(kind | NLA_F_NESTED, 0);
         body(self);
         let length = (self.0.len() - start) as u16;
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
     }
 
-    fn open(&mut self, kind: u16, length: usize) {
+    fn attribute_header(&mut self, kind: u16, length: usize) {
         self.0.extend(((length + 4) as u16).to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
     }
@@ -135,7 +141,7 @@ impl Socket {
     pub fn open_here(protocol: SockProtocol) -> nix::Result<Self> {
         let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
         let socket = socket(AddressFamily::Netlink, raw, cloexec, protocol)?;
-        setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER)?;
+        setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_SIZE)?;
         Ok(Self(socket))
     }
 
@@ -146,22 +152,22 @@ impl Socket {
 
     /// Receives until the request with the sequence number `last` is answered. Gives the body of every message to `each`.
     /// Returns the first error that the kernel reported for any request.
-    pub fn receive(&self, last: u32, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+    pub fn receive(&self, last: u32, mut callback: impl FnMut(&[u8])) -> io::Result<()> {
         let mut first_error = None;
-        let mut buffer = vec![0; RECEIVE];
+        let mut buffer = vec![0; RECV_BUFFER_SIZE];
         loop {
             let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
             for (kind, sequence, body) in messages(&buffer[..length]) {
                 match kind {
                     NLMSG_ERROR => {
-                        let errno = number(body, 0).map_or(0, |code| code.wrapping_neg() as i32);
+                        let errno = read_u32(body, 0).map_or(0, |code| code.wrapping_neg() as i32);
                         if errno != 0 {
                             first_error.get_or_insert(errno);
                         }
                     }
                     NLMSG_DONE => {}
                     _ => {
-                        each(body);
+                        callback(body);
                         continue;
                     }
                 }
@@ -174,16 +180,16 @@ impl Socket {
     }
 
     /// Sends one netfilter request and returns the attributes of its answer, which are empty if there is none.
-    pub fn ask(&self, request: &Buffer, sequence: u32) -> io::Result<Vec<u8>> {
-        let mut answer = Vec::new();
+    pub fn query(&self, request: &Buffer, sequence: u32) -> io::Result<Vec<u8>> {
+        let mut response = Vec::new();
         self.send(request)?;
-        self.receive(sequence, |body| answer = netfilter(body).to_vec())?;
-        Ok(answer)
+        self.receive(sequence, |body| response = netfilter_payload(body).to_vec())?;
+        Ok(response)
     }
 }
 
 /// Runs blocking work outside of the runtime's threads.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     let joined = tokio::task::spawn_blocking(work).await;
@@ -191,8 +197,8 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 /// The attributes of a netfilter message, from its body.
-pub(crate) fn netfilter(body: &[u8]) -> &[u8] {
-    body.get(NETFILTER_HEADER..).unwrap_or_default()
+pub(crate) fn netfilter_payload(body: &[u8]) -> &[u8] {
+    body.get(NETFILTER_HEADER_LEN..).unwrap_or_default()
 }
 
 /// Splits the attributes of a message (without its headers) or of a nested attribute.
@@ -209,16 +215,16 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
 
 fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, u32, &[u8])> {
     std::iter::from_fn(move || {
-        let length = number(bytes, LENGTH_AT)? as usize;
-        let kind = u16::from_ne_bytes([*bytes.get(TYPE_AT)?, *bytes.get(TYPE_AT + 1)?]);
-        let sequence = number(bytes, SEQUENCE_AT)?;
-        let body = bytes.get(HEADER..length)?;
+        let length = read_u32(bytes, LENGTH_OFFSET)? as usize;
+        let kind = u16::from_ne_bytes([*bytes.get(TYPE_OFFSET)?, *bytes.get(TYPE_OFFSET + 1)?]);
+        let sequence = read_u32(bytes, SEQUENCE_OFFSET)?;
+        let body = bytes.get(HEADER_LEN..length)?;
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some((kind, sequence, body))
     })
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<u32> {
-    let four = bytes.get(at..at + 4)?;
-    Some(u32::from_ne_bytes([four[0], four[1], four[2], four[3]]))
+fn read_u32(bytes: &[u8], offset: usize) -> Option<u32> {
+    let field = bytes.get(offset..offset + 4)?;
+    Some(u32::from_ne_bytes([field[0], field[1], field[2], field[3]]))
 }

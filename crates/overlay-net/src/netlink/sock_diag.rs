@@ -22,9 +22,9 @@ const IPV6: u8 = libc::AF_INET6 as u8;
 /// An empty `struct inet_diag_sockid`: the request is for all sockets.
 const ANY_SOCKET: [u8; 48] = [0; 48];
 // Offsets in `struct inet_diag_msg`.
-const SOURCE_AT: std::ops::Range<usize> = 8..24;
-const RECEIVE_QUEUE_AT: usize = 56;
-const SEND_QUEUE_AT: usize = 60;
+const SOURCE_RANGE: std::ops::Range<usize> = 8..24;
+const RECV_QUEUE_OFFSET: usize = 56;
+const SEND_QUEUE_OFFSET: usize = 60;
 
 /// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,34 +72,34 @@ pub fn bound_udp() -> Result<Vec<SocketAddr>> {
 
 /// Sockets of a protocol in any of these states, which have a bit each.
 fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
-    let mut found = Vec::new();
-    let mut ask = || {
+    let mut sockets = Vec::new();
+    let mut query = || {
         let socket = Socket::open_here(SockProtocol::NetlinkSockDiag)?;
         for family in [IPV4, IPV6] {
             let mut request = Buffer::default();
-            request.plain(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
+            request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
                 message.raw(&[family, protocol as u8, 0, 0]);
                 message.raw(&states.to_ne_bytes());
                 message.raw(&ANY_SOCKET);
             });
             socket.send(&request)?;
-            socket.receive(1, |body| found.extend(read(body)))?;
+            socket.receive(1, |body| sockets.extend(parse_socket(body)))?;
         }
         std::io::Result::Ok(())
     };
-    ask().context(|| "list sockets".to_owned())?;
-    Ok(found)
+    query().context(|| "list sockets".to_owned())?;
+    Ok(sockets)
 }
 
 /// Reads a `struct inet_diag_msg`.
-fn read(body: &[u8]) -> Option<TcpSocket> {
+fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let [family, state, _, _, high, low] = *body.first_chunk()?;
-    let address = body.get(SOURCE_AT)?;
+    let address = body.get(SOURCE_RANGE)?;
     let address = match family {
         IPV4 => IpAddr::from(*address.first_chunk::<4>()?),
         _ => IpAddr::from(*address.first_chunk::<16>()?).to_canonical(),
     };
-    let number = |at| Some(u32::from_ne_bytes(*body.get(at..)?.first_chunk()?));
+    let read_u32 = |offset| Some(u32::from_ne_bytes(*body.get(offset..)?.first_chunk()?));
     Some(TcpSocket {
         local: SocketAddr::new(address, u16::from_be_bytes([high, low])),
         state: match state {
@@ -109,8 +109,8 @@ fn read(body: &[u8]) -> Option<TcpSocket> {
             TCP_LISTEN => TcpState::Listen,
             _ => TcpState::Other,
         },
-        unread: number(RECEIVE_QUEUE_AT)?,
-        unsent: number(SEND_QUEUE_AT)?,
+        unread: read_u32(RECV_QUEUE_OFFSET)?,
+        unsent: read_u32(SEND_QUEUE_OFFSET)?,
     })
 }
 
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_udp_socket_is_told_until_it_is_connected() {
+    fn udp_socket_is_listed_until_connected() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let local = socket.local_addr().unwrap();
         assert!(bound_udp().unwrap().contains(&local));
@@ -133,24 +133,28 @@ mod tests {
 
     /// Of either address family, in a namespace that may have other sockets.
     #[test]
-    fn who_listens_and_what_was_not_read_is_told() {
-        let four = TcpListener::bind("127.0.0.1:0").unwrap();
-        let all = [Some(four), TcpListener::bind("[::]:0").ok()];
-        for listener in all.into_iter().flatten() {
+    fn reports_listeners_and_unread_bytes() {
+        let ipv4 = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listeners = [Some(ipv4), TcpListener::bind("[::]:0").ok()];
+        for listener in listeners.into_iter().flatten() {
             let local = listener.local_addr().unwrap();
-            let found = listening().unwrap().into_iter().find(|socket| socket.local == local);
-            assert_eq!(found.map(|socket| socket.state), Some(TcpState::Listen), "{local}");
+            let entry = listening().unwrap().into_iter().find(|socket| socket.local == local);
+            assert_eq!(entry.map(|socket| socket.state), Some(TcpState::Listen), "{local}");
             let mut client = TcpStream::connect(("127.0.0.1", local.port())).unwrap();
             let _server = listener.accept().unwrap();
             client.write_all(b"seven b").unwrap();
             drop(client);
-            let begun = Instant::now();
+            let start = Instant::now();
             let unread = loop {
-                let is_own = |socket: &&TcpSocket| socket.local.port() == local.port();
-                let all = connected().unwrap();
-                match all.iter().filter(is_own).find(|own| own.state == TcpState::CloseWait) {
+                let has_port = |socket: &&TcpSocket| socket.local.port() == local.port();
+                let sockets = connected().unwrap();
+                match sockets
+                    .iter()
+                    .filter(has_port)
+                    .find(|socket| socket.state == TcpState::CloseWait)
+                {
                     Some(socket) => break socket.unread,
-                    None => assert!(begun.elapsed() < Duration::from_secs(20), "{all:?}"),
+                    None => assert!(start.elapsed() < Duration::from_secs(20), "{sockets:?}"),
                 }
             };
             assert!(unread >= 7, "{unread}");

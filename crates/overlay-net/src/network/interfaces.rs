@@ -14,12 +14,12 @@ pub(crate) struct Interfaces {
     pub vxlan: Option<u32>,
     pub uplink: Option<Uplink>,
     /// The containers of this node, by their addresses.
-    pub containers: BTreeMap<Ipv4Addr, Station>,
+    pub containers: BTreeMap<Ipv4Addr, LocalEndpointLink>,
 }
 
 /// A container of this node as its network reaches it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Station {
+pub(crate) struct LocalEndpointLink {
     /// The network's end of its link.
     pub link: u32,
     pub mac: Mac,
@@ -27,7 +27,7 @@ pub(crate) struct Station {
     pub extra: Vec<IpAddr>,
 }
 
-impl Station {
+impl LocalEndpointLink {
     pub fn new(attachment: &Attachment, address: Ipv4Addr, link: u32) -> Self {
         let mac = attachment.mac.unwrap_or_else(|| naming::container_mac(address));
         Self { link, mac, extra: attachment.extra.clone() }

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 
-use super::interfaces::{Interfaces, Station};
+use super::interfaces::{Interfaces, LocalEndpointLink};
 use crate::naming;
-use crate::netlink::link::{Neighbour, Route};
+use crate::netlink::link::{Neighbor, Route};
 use crate::table::{NetworkTable, RemoteEndpoint};
 
 /// Routes, neighbours and forwarding entries.
@@ -15,28 +15,28 @@ use crate::table::{NetworkTable, RemoteEndpoint};
 pub(super) struct Ipv4Routing {
     pub routes: BTreeMap<Ipv4Net, Route>,
     /// With the index of the interface.
-    pub neighbours: BTreeSet<(u32, Neighbour)>,
+    pub neighbors: BTreeSet<(u32, Neighbor)>,
 }
 
 impl Ipv4Routing {
     /// What the table asks for. A container that is on this node, and by an old table also on another, is on this one.
-    pub fn wanted(table: &NetworkTable, interfaces: &Interfaces) -> Self {
-        let mut wanted = Self::default();
+    pub fn desired(table: &NetworkTable, interfaces: &Interfaces) -> Self {
+        let mut desired = Self::default();
         // An address that nobody has is rejected at once, and never leaves by the uplink.
         for subnet in table.subnets() {
-            wanted.routes.insert(subnet.trunc(), Route::Unreachable);
+            desired.routes.insert(subnet.trunc(), Route::Unreachable);
         }
         if let Some(link) = interfaces.vxlan {
-            wanted.add_nodes(table, link);
+            desired.add_nodes(table, link);
         }
         if let Some(uplink) = interfaces.uplink {
             let (link, gateway) = (uplink.index, uplink.gateway);
-            wanted.routes.insert(Ipv4Net::from(gateway), Route::Link { link });
-            wanted.routes.insert(Ipv4Net::default(), Route::Via { gateway, link });
+            desired.routes.insert(Ipv4Net::from(gateway), Route::Link { link });
+            desired.routes.insert(Ipv4Net::default(), Route::Via { gateway, link });
         }
         let containers = interfaces.containers.iter();
-        containers.for_each(|(address, station)| wanted.add_container(*address, station));
-        wanted
+        containers.for_each(|(address, local_link)| desired.add_container(*address, local_link));
+        desired
     }
 
     /// Adds the other nodes and their containers, on the link to them.
@@ -44,9 +44,9 @@ impl Ipv4Routing {
         for peer in &table.peers {
             let IpAddr::V4(node) = peer.underlay else { continue };
             let (address, mac) = (peer.node_address, naming::node_mac(peer.node_address));
-            self.neighbours.insert((link, Neighbour::Address { address, mac }));
+            self.neighbors.insert((link, Neighbor::Address { address, mac }));
             if !table.encrypted {
-                self.neighbours.insert((link, Neighbour::Fdb { mac, node }));
+                self.neighbors.insert((link, Neighbor::Fdb { mac, node }));
             }
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });
         }
@@ -61,23 +61,23 @@ impl Ipv4Routing {
     }
 
     /// Adds a container of this node, on its link.
-    pub fn add_container(&mut self, address: Ipv4Addr, station: &Station) {
-        let Station { link, mac, ref extra } = *station;
-        for address in [address].into_iter().chain(ipv4_of(extra)) {
+    pub fn add_container(&mut self, address: Ipv4Addr, local_link: &LocalEndpointLink) {
+        let LocalEndpointLink { link, mac, ref extra } = *local_link;
+        for address in [address].into_iter().chain(ipv4_addresses(extra)) {
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });
-            self.neighbours.insert((link, Neighbour::Address { address, mac }));
+            self.neighbors.insert((link, Neighbor::Address { address, mac }));
         }
     }
 
     /// Leaves out the routes to a container, which go with its link.
-    pub fn forget_container(&mut self, address: Ipv4Addr, extra: &[IpAddr]) {
-        for address in [address].into_iter().chain(ipv4_of(extra)) {
+    pub fn remove_container(&mut self, address: Ipv4Addr, extra: &[IpAddr]) {
+        for address in [address].into_iter().chain(ipv4_addresses(extra)) {
             self.routes.remove(&Ipv4Net::from(address));
         }
     }
 }
 
-fn ipv4_of(addresses: &[IpAddr]) -> impl Iterator<Item = Ipv4Addr> {
+fn ipv4_addresses(addresses: &[IpAddr]) -> impl Iterator<Item = Ipv4Addr> {
     addresses.iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(*address),
         IpAddr::V6(_) => None,
@@ -91,44 +91,47 @@ mod tests {
     use crate::testbed::table;
 
     #[test]
-    fn a_container_listed_elsewhere_but_present_here_is_here() {
+    fn local_container_overrides_remote_entry() {
         let address: Ipv4Addr = "10.0.1.9".parse().unwrap();
-        let station = Station::new(&Attachment::new("net1", address), address, 7);
-        let containers = BTreeMap::from([(address, station)]);
+        let local_link = LocalEndpointLink::new(&Attachment::new("net1", address), address, 7);
+        let containers = BTreeMap::from([(address, local_link)]);
         let interfaces = Interfaces { vxlan: Some(3), uplink: None, containers };
-        let wanted = Ipv4Routing::wanted(&table(), &interfaces);
-        assert_eq!(wanted.routes[&Ipv4Net::from(address)], Route::Link { link: 7 });
+        let desired = Ipv4Routing::desired(&table(), &interfaces);
+        assert_eq!(desired.routes[&Ipv4Net::from(address)], Route::Link { link: 7 });
     }
 
     #[test]
-    fn a_remote_container_is_reached_through_its_node() {
+    fn remote_container_is_routed_via_its_node() {
         let interfaces = Interfaces { vxlan: Some(3), ..Interfaces::default() };
-        let wanted = Ipv4Routing::wanted(&table(), &interfaces);
+        let desired = Ipv4Routing::desired(&table(), &interfaces);
         let gateway = "10.0.1.3".parse().unwrap();
-        assert_eq!(wanted.routes[&"10.0.1.9/32".parse().unwrap()], Route::Via { gateway, link: 3 });
+        assert_eq!(
+            desired.routes[&"10.0.1.9/32".parse().unwrap()],
+            Route::Via { gateway, link: 3 }
+        );
         let mac = naming::node_mac(gateway);
         let node = "192.0.2.2".parse().unwrap();
-        assert!(wanted.neighbours.contains(&(3, Neighbour::Fdb { mac, node })));
-        assert!(wanted.neighbours.contains(&(3, Neighbour::Address { address: gateway, mac })));
+        assert!(desired.neighbors.contains(&(3, Neighbor::Fdb { mac, node })));
+        assert!(desired.neighbors.contains(&(3, Neighbor::Address { address: gateway, mac })));
     }
 
     #[test]
-    fn a_node_that_claims_the_address_of_another_one_gets_nothing_of_its_traffic() {
-        let thief = Peer {
+    fn duplicate_underlay_address_does_not_hijack_traffic() {
+        let impostor = Peer {
             id: "n3".to_owned(),
             underlay: "192.0.2.2".parse().unwrap(),
             node_address: "10.0.1.4".parse().unwrap(),
             mtu: None,
         };
-        for place in [0, 1] {
+        for index in [0, 1] {
             let mut table = table();
-            table.peers.insert(place, thief.clone());
-            table.check().unwrap();
+            table.peers.insert(index, impostor.clone());
+            table.validate().unwrap();
             let interfaces = Interfaces { vxlan: Some(3), ..Interfaces::default() };
-            let wanted = Ipv4Routing::wanted(&table, &interfaces);
+            let desired = Ipv4Routing::desired(&table, &interfaces);
             let gateway = "10.0.1.3".parse().unwrap();
             let route = Route::Via { gateway, link: 3 };
-            assert_eq!(wanted.routes[&"10.0.1.9/32".parse().unwrap()], route);
+            assert_eq!(desired.routes[&"10.0.1.9/32".parse().unwrap()], route);
         }
     }
 }

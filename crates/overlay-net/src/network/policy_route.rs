@@ -14,16 +14,16 @@ use crate::table::NetworkTable;
 /// The zone of a node: the position of its address in all subnets of the network, one after the other. It stays the same when the
 /// network is given another subnet.
 fn zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
-    let mut before = 0;
+    let mut offset = 0;
     for subnet in table.subnets() {
         if subnet.contains(&node) {
-            before += node.to_bits() - subnet.network().to_bits();
+            offset += node.to_bits() - subnet.network().to_bits();
             break;
         }
-        before += subnet.broadcast().to_bits() - subnet.network().to_bits() + 1;
+        offset += subnet.broadcast().to_bits() - subnet.network().to_bits() + 1;
     }
     // The ingress network has no more addresses than 16 bits count, which its table's check ensures.
-    before as u16
+    offset as u16
 }
 
 /// The zones of the other nodes, by their hardware addresses. Empty for any network but the ingress network.
@@ -63,7 +63,7 @@ mod tests {
     use crate::testbed::table;
 
     #[test]
-    fn answers_of_the_ingress_network_have_a_way_to_every_node_and_to_the_host() {
+    fn ingress_replies_route_to_every_node_and_host() {
         let gateway = Ipv4Addr::new(169, 254, 128, 0);
         let interfaces = Interfaces {
             vxlan: Some(3),
@@ -78,6 +78,6 @@ mod tests {
         assert_eq!(routes[&Selector::Mark(3)], Some(Route::Via { gateway, link: 3 }));
         assert_eq!(zones(&ingress)[&naming::node_mac(gateway)], 3);
         let wide = NetworkTable { subnet: "10.0.0.0/15".parse().unwrap(), ..ingress };
-        assert!(wide.check().unwrap_err().to_string().contains("65536 are the most"));
+        assert!(wide.validate().unwrap_err().to_string().contains("65536 are the most"));
     }
 }

@@ -9,14 +9,14 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use super::Network;
-use super::interfaces::{Interfaces, Station};
+use super::interfaces::{Interfaces, LocalEndpointLink};
 use super::ipv4::Ipv4Routing;
 use super::ipv6::Ipv6Routing;
 use super::policy_route::policy_routes;
 use crate::change::{Changes, ObjectKind};
-use crate::difference::differences;
 use crate::error::Result;
-use crate::netlink::link::{Neighbour, PolicyRoutes, Route, Route6};
+use crate::map_diff::differences;
+use crate::netlink::link::{Neighbor, PolicyRoutes, Route, Route6};
 use crate::table::{Ipv6Subnet, NetworkTable};
 
 /// All routing of a namespace.
@@ -45,52 +45,55 @@ pub(crate) struct Replaced {
 
 impl Routing {
     /// What the table asks for.
-    pub fn wanted(table: &NetworkTable, ipv6: Option<Ipv6Subnet>, interfaces: &Interfaces) -> Self {
+    pub fn desired(
+        table: &NetworkTable,
+        ipv6: Option<Ipv6Subnet>,
+        interfaces: &Interfaces,
+    ) -> Self {
         Self {
-            ipv4: Ipv4Routing::wanted(table, interfaces),
-            ipv6: ipv6.map(|subnet| Ipv6Routing::wanted(table, subnet, interfaces)),
+            ipv4: Ipv4Routing::desired(table, interfaces),
+            ipv6: ipv6.map(|subnet| Ipv6Routing::desired(table, subnet, interfaces)),
             policy_routes: policy_routes(table, interfaces),
         }
     }
 
     /// Leaves out routes that lead to these interfaces.
-    pub fn forget(&mut self, links: &BTreeSet<u32>) {
-        let stays = |route: &Route| !matches!(route, Route::Link { link } if links.contains(link));
-        self.ipv4.routes.retain(|_, route| stays(route));
-        let stays =
-            |route: &Route6| !matches!(route, Route6::Link { link } if links.contains(link));
+    pub fn exclude_links(&mut self, links: &BTreeSet<u32>) {
+        let keep = |route: &Route| !matches!(route, Route::Link { link } if links.contains(link));
+        self.ipv4.routes.retain(|_, route| keep(route));
+        let keep = |route: &Route6| !matches!(route, Route6::Link { link } if links.contains(link));
         if let Some(ipv6) = &mut self.ipv6 {
-            ipv6.routes.retain(|_, route| stays(route));
+            ipv6.routes.retain(|_, route| keep(route));
         }
     }
 }
 
 impl Network {
     /// Notes that a container was attached, and that its routes were made.
-    pub fn note_attached(&mut self, address: Ipv4Addr, station: Station) {
+    pub fn record_attached(&mut self, address: Ipv4Addr, local_link: LocalEndpointLink) {
         let Some(KernelState { interfaces, routing }) = &mut self.state else { return };
-        routing.ipv4.add_container(address, &station);
+        routing.ipv4.add_container(address, &local_link);
         if let (Some(ipv6), Some(subnet)) = (&mut routing.ipv6, self.record.ipv6) {
-            ipv6.add_container(subnet, address, &station);
+            ipv6.add_container(subnet, address, &local_link);
         }
-        interfaces.containers.insert(address, station);
+        interfaces.containers.insert(address, local_link);
     }
 
     /// Notes that a container is detached: its routes go with its interface.
-    pub fn note_detached(&mut self, address: Ipv4Addr) {
+    pub fn record_detached(&mut self, address: Ipv4Addr) {
         let Some(KernelState { interfaces, routing }) = &mut self.state else { return };
-        let station = interfaces.containers.remove(&address);
-        let extra = station.map(|station| station.extra).unwrap_or_default();
-        routing.ipv4.forget_container(address, &extra);
+        let local_link = interfaces.containers.remove(&address);
+        let extra = local_link.map(|local_link| local_link.extra).unwrap_or_default();
+        routing.ipv4.remove_container(address, &extra);
         if let (Some(ipv6), Some(subnet)) = (&mut routing.ipv6, self.record.ipv6) {
-            ipv6.forget_container(subnet, address, &extra);
+            ipv6.remove_container(subnet, address, &extra);
         }
     }
 
     /// Reads the routing from the kernel.
     pub(super) async fn read_routing(&self) -> Result<Routing> {
-        let mut neighbours: BTreeSet<_> = self.links.neighbours().await?.into_iter().collect();
-        neighbours.extend(self.links.fdb().await?);
+        let mut neighbors: BTreeSet<_> = self.links.neighbors().await?.into_iter().collect();
+        neighbors.extend(self.links.fdb().await?);
         let routes = self.links.routes().await?;
         let ipv6 = match self.record.ipv6 {
             Some(_) => Some(self.read_ipv6_routing().await?),
@@ -101,24 +104,24 @@ impl Network {
         } else {
             PolicyRoutes::new()
         };
-        Ok(Routing { ipv4: Ipv4Routing { routes, neighbours }, ipv6, policy_routes })
+        Ok(Routing { ipv4: Ipv4Routing { routes, neighbors }, ipv6, policy_routes })
     }
 
     /// Adds what is missing of the wanted routing, and corrects what leads elsewhere.
     pub(super) async fn add_routing(
         &self,
-        present: &Routing,
-        wanted: &Routing,
+        current: &Routing,
+        desired: &Routing,
         changes: &mut Changes,
     ) -> Result<()> {
-        self.add_ipv4_routing(&present.ipv4, &wanted.ipv4, changes).await?;
-        if let (Some(present), Some(wanted)) = (&present.ipv6, &wanted.ipv6) {
-            self.add_ipv6_routing(present, wanted, changes).await?;
+        self.add_ipv4_routing(&current.ipv4, &desired.ipv4, changes).await?;
+        if let (Some(current), Some(desired)) = (&current.ipv6, &desired.ipv6) {
+            self.add_ipv6_routing(current, desired, changes).await?;
         }
-        let changed = differences(&present.policy_routes, &wanted.policy_routes);
-        for (selector, route) in changed.filter_map(|(key, _, now)| Some((key, now?))) {
+        let changed = differences(&current.policy_routes, &desired.policy_routes);
+        for (selector, route) in changed.filter_map(|(key, _, new)| Some((key, new?))) {
             self.links.set_policy_route(*selector, *route).await?;
-            changes.note(ObjectKind::PolicyRoute, selector);
+            changes.record(ObjectKind::PolicyRoute, selector);
         }
         Ok(())
     }
@@ -130,59 +133,59 @@ impl Network {
     pub async fn remove_replaced(
         &self,
         old: Replaced,
-        now: &KernelState,
+        current: &KernelState,
         changes: &mut Changes,
     ) -> Result<()> {
-        let Replaced { routing: old, backends: mut gone } = old;
-        let (routing, vxlan) = (&now.routing, now.interfaces.vxlan);
+        let Replaced { routing: old, backends: mut removed } = old;
+        let (routing, vxlan) = (&current.routing, current.interfaces.vxlan);
         let changed = differences(&old.ipv4.routes, &routing.ipv4.routes);
         let stale: Vec<_> =
-            changed.filter(|(_, _, now)| now.is_none()).map(|(to, ..)| *to).collect();
-        gone.extend(stale.iter().map(Ipv4Net::addr));
-        self.delete_flows(gone).await?;
+            changed.filter(|(_, _, new)| new.is_none()).map(|(to, ..)| *to).collect();
+        removed.extend(stale.iter().map(Ipv4Net::addr));
+        self.delete_flows(removed).await?;
         for to in stale {
             self.links.delete_route(to).await?;
-            changes.note(ObjectKind::Route, to);
+            changes.record(ObjectKind::Route, to);
         }
-        let stale = old.ipv4.neighbours.difference(&routing.ipv4.neighbours);
+        let stale = old.ipv4.neighbors.difference(&routing.ipv4.neighbors);
         for (link, entry) in stale.filter(|(link, _)| Some(*link) == vxlan) {
-            self.links.delete_neighbour(*link, *entry).await?;
-            changes.note(kind(entry), entry);
+            self.links.delete_neighbor(*link, *entry).await?;
+            changes.record(object_kind(entry), entry);
         }
-        if let (Some(old), Some(wanted)) = (&old.ipv6, &routing.ipv6) {
-            self.remove_stale_ipv6_routing(old, wanted, vxlan, changes).await?;
+        if let (Some(old), Some(desired)) = (&old.ipv6, &routing.ipv6) {
+            self.remove_stale_ipv6_routing(old, desired, vxlan, changes).await?;
         }
-        let wanted = &routing.policy_routes;
-        for selector in old.policy_routes.keys().filter(|key| !wanted.contains_key(key)) {
+        let desired = &routing.policy_routes;
+        for selector in old.policy_routes.keys().filter(|key| !desired.contains_key(key)) {
             self.links.delete_policy_route(*selector).await?;
-            changes.note(ObjectKind::PolicyRoute, selector);
+            changes.record(ObjectKind::PolicyRoute, selector);
         }
         Ok(())
     }
 
     async fn add_ipv4_routing(
         &self,
-        present: &Ipv4Routing,
-        wanted: &Ipv4Routing,
+        current: &Ipv4Routing,
+        desired: &Ipv4Routing,
         changes: &mut Changes,
     ) -> Result<()> {
-        for (link, entry) in wanted.neighbours.difference(&present.neighbours) {
-            self.links.set_neighbour(*link, *entry).await?;
-            changes.note(kind(entry), entry);
+        for (link, entry) in desired.neighbors.difference(&current.neighbors) {
+            self.links.set_neighbor(*link, *entry).await?;
+            changes.record(object_kind(entry), entry);
         }
-        let changed = differences(&present.routes, &wanted.routes);
-        let wrong: Vec<_> = changed.filter_map(|(to, _, now)| Some((*to, *now?))).collect();
-        if !wrong.is_empty() {
-            wrong.iter().for_each(|(to, _)| changes.note(ObjectKind::Route, to));
-            self.links.set_routes(wrong).await?;
+        let changed = differences(&current.routes, &desired.routes);
+        let updates: Vec<_> = changed.filter_map(|(to, _, new)| Some((*to, *new?))).collect();
+        if !updates.is_empty() {
+            updates.iter().for_each(|(to, _)| changes.record(ObjectKind::Route, to));
+            self.links.set_routes(updates).await?;
         }
         Ok(())
     }
 }
 
-fn kind(entry: &Neighbour) -> ObjectKind {
+fn object_kind(entry: &Neighbor) -> ObjectKind {
     match entry {
-        Neighbour::Address { .. } => ObjectKind::Neighbour,
-        Neighbour::Fdb { .. } => ObjectKind::ForwardingEntry,
+        Neighbor::Address { .. } => ObjectKind::Neighbor,
+        Neighbor::Fdb { .. } => ObjectKind::ForwardingEntry,
     }
 }

@@ -11,7 +11,7 @@ use crate::table::{IngressPort, NODE_PREFIX, NetworkTable, Protocol, Vip};
 use crate::uplink;
 
 /// What the whole node contributes to the rules of one network.
-pub(crate) struct NodePart<'a> {
+pub(crate) struct NodeRuleInputs<'a> {
     /// Ports that the cluster publishes.
     pub ingress: &'a [IngressPort],
     /// Ports that the host publishes for single containers.
@@ -24,7 +24,7 @@ pub(crate) struct NodePart<'a> {
 pub(crate) fn ruleset(
     record: &NetworkRecord,
     table: &NetworkTable,
-    node: NodePart<'_>,
+    node: NodeRuleInputs<'_>,
 ) -> NetworkRules {
     let uplink = (!record.internal).then(|| uplink::network_end(record.slot));
     let base = Base {
@@ -40,8 +40,8 @@ pub(crate) fn ruleset(
     if record.ingress {
         services.extend(ingress_services(table, node.ingress, &services));
     }
-    let here = node.ports.into_iter().filter(|bound| bound.network_id == record.id);
-    let host = here
+    let network_ports = node.ports.into_iter().filter(|bound| bound.network_id == record.id);
+    let host = network_ports
         .map(|bound| ((bound.port.protocol, bound.inner), (bound.address, bound.port.target)))
         .collect();
     let internal = if record.ingress { node.internal } else { BTreeSet::new() };
@@ -74,16 +74,16 @@ fn ingress_services(
 /// For each published port the one at the ingress network's end of the uplink that stands for it: the same number, unless that
 /// is also published on another address of the host.
 pub(crate) fn inner_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u16)> {
-    let mut taken: BTreeSet<(Protocol, u16)> =
+    let mut used: BTreeSet<(Protocol, u16)> =
         ports.iter().map(|port| (port.protocol, port.published)).collect();
-    let mut first = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut inner = Vec::with_capacity(ports.len());
     for port in ports {
         let mut number = port.published;
-        if !first.insert((port.protocol, port.published)) {
-            let free = |number: &u16| !taken.contains(&(port.protocol, *number));
+        if !seen.insert((port.protocol, port.published)) {
+            let free = |number: &u16| !used.contains(&(port.protocol, *number));
             number = (1..=u16::MAX).rev().find(free).unwrap_or(number);
-            taken.insert((port.protocol, number));
+            used.insert((port.protocol, number));
         }
         inner.push((*port, number));
     }
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_number_on_two_addresses_leads_two_ways_and_on_one_keeps_its_number() {
+    fn same_port_on_two_addresses_gets_distinct_inner_ports() {
         let port = |host_ip, published| IngressPort {
             protocol: Protocol::Tcp,
             published,
@@ -104,8 +104,8 @@ mod tests {
             host_ip,
             local: false,
         };
-        let at = |last| Some(Ipv4Addr::new(192, 0, 2, last));
-        let ports = [port(at(1), 80), port(at(2), 80), port(None, u16::MAX)];
+        let host_ip = |last| Some(Ipv4Addr::new(192, 0, 2, last));
+        let ports = [port(host_ip(1), 80), port(host_ip(2), 80), port(None, u16::MAX)];
         let inner: Vec<u16> = inner_ports(&ports).into_iter().map(|(_, inner)| inner).collect();
         assert_eq!(inner, [80, u16::MAX - 1, u16::MAX]);
     }

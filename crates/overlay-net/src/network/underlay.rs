@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use swarm_tunnel::{VXLAN_OVERHEAD, WIREGUARD_OVERHEAD};
+use swarm_wireguard::{VXLAN_OVERHEAD, WIREGUARD_OVERHEAD};
 use tokio::sync::Mutex;
 
 use crate::error::{NetError, Result};
@@ -13,13 +13,13 @@ use crate::netlink::link::{Link, Links};
 use crate::table::{NetworkTable, Peer};
 
 /// How long the host's links are not read again: less than the time between two repairs.
-const CACHED: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(3) };
+const CACHE_TTL: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(3) };
 /// The MTU that is assumed of a link without a real limit.
 const ETHERNET_MTU: u32 = 1500;
 /// Only the loopback interface has a larger MTU, and no other node is reached by it.
-const NO_REAL_LIMIT: u32 = 65_000;
+const LOOPBACK_MTU_THRESHOLD: u32 = 65_000;
 /// Smallest MTU of a container: every host must take packets of this size.
-const MTU_MIN: u32 = 576;
+const MIN_MTU: u32 = 576;
 
 /// What packets between nodes are encapsulated in, and how many bytes that takes.
 pub fn encapsulation(encrypted: bool) -> (&'static str, u32) {
@@ -59,7 +59,7 @@ impl Underlay {
     }
 
     /// Changes the data-path address. Fails if none of the host's links has it.
-    pub async fn move_to(&self, links: &Links, address: Ipv4Addr) -> Result<()> {
+    pub async fn set_address(&self, links: &Links, address: Ipv4Addr) -> Result<()> {
         let (mut cache, mut new) = (self.cache.lock().await, Cache::new(address));
         self.refresh(links, &mut new).await?;
         *cache = new;
@@ -93,50 +93,52 @@ impl Underlay {
         if table.vni == 0 {
             return Ok(table.mtu.unwrap_or(cache.mtu));
         }
-        let (mut least, mut to) = (cache.mtu, None);
+        let (mut path_mtu, mut bottleneck) = (cache.mtu, None);
         for peer in &table.peers {
             let mtu = route_mtu(links, &mut cache, peer).await?;
-            if mtu < least {
-                (least, to) = (mtu, Some(peer.underlay));
+            if mtu < path_mtu {
+                (path_mtu, bottleneck) = (mtu, Some(peer.underlay));
             }
         }
         let (encapsulation, overhead) = encapsulation(table.encrypted);
-        let most = least.saturating_sub(overhead).max(MTU_MIN);
+        let max_mtu = path_mtu.saturating_sub(overhead).max(MIN_MTU);
         match table.mtu {
-            Some(requested) if requested > most && is_new => {
+            Some(requested) if requested > max_mtu && is_new => {
                 let name = &table.name;
-                let way = to.map_or_else(String::new, |to| format!(" to {to}"));
+                let destination =
+                    bottleneck.map_or_else(String::new, |bottleneck| format!(" to {bottleneck}"));
                 Err(NetError::Invalid(format!(
-                    "network {name}: mtu {requested} does not fit: the underlay{way} carries \
-                     {least} bytes, of which {encapsulation} takes {overhead}, so {most} is the \
+                    "network {name}: mtu {requested} does not fit: the underlay{destination} carries \
+                     {path_mtu} bytes, of which {encapsulation} takes {overhead}, so {max_mtu} is the \
                      most"
                 )))
             }
-            requested => Ok(requested.unwrap_or(most)),
+            requested => Ok(requested.unwrap_or(max_mtu)),
         }
     }
 
     async fn refresh(&self, links: &Links, cache: &mut Cache) -> Result<()> {
-        if cache.read_at.is_some_and(|at| at.elapsed() < CACHED) {
+        if cache.read_at.is_some_and(|at| at.elapsed() < CACHE_TTL) {
             return Ok(());
         }
-        let all = links.list().await?;
-        let own = |(index, address): (u32, Ipv4Addr)| (address == cache.address).then_some(index);
-        let index = links.addresses().await?.into_iter().find_map(own);
-        let mtu = match (index.and_then(|index| mtu_of(&all, index)), cache.read_at) {
+        let host_links = links.list().await?;
+        let match_address =
+            |(index, address): (u32, Ipv4Addr)| (address == cache.address).then_some(index);
+        let index = links.addresses().await?.into_iter().find_map(match_address);
+        let mtu = match (index.and_then(|index| link_mtu(&host_links, index)), cache.read_at) {
             (Some(mtu), _) => mtu,
             // The address may be back in a moment.
             (None, Some(_)) => cache.mtu,
             (None, None) => {
                 let address = cache.address;
-                let why = format!("data-path address {address} is on no link of this host");
-                return Err(NetError::Invalid(why));
+                let message = format!("data-path address {address} is on no link of this host");
+                return Err(NetError::Invalid(message));
             }
         };
         *cache = Cache {
             address: cache.address,
             read_at: Some(Instant::now()),
-            links: all,
+            links: host_links,
             mtu,
             is_address_lost: index.is_none(),
             routes: BTreeMap::new(),
@@ -160,17 +162,17 @@ async fn route_mtu(links: &Links, cache: &mut Cache, peer: &Peer) -> Result<u32>
         None => {
             // A node without a route has no say for now.
             let mtu = links.lookup_route(to).await.map_or(cache.mtu, |route| {
-                let link = mtu_of(&cache.links, route.link).unwrap_or(cache.mtu);
+                let link = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
                 route.mtu.unwrap_or(link).min(link)
             });
             cache.routes.insert(to, mtu);
             mtu
         }
     };
-    Ok(peer.mtu.map_or(mtu, |theirs| theirs.min(mtu)))
+    Ok(peer.mtu.map_or(mtu, |peer_mtu| peer_mtu.min(mtu)))
 }
 
-fn mtu_of(links: &[Link], index: u32) -> Option<u32> {
+fn link_mtu(links: &[Link], index: u32) -> Option<u32> {
     let link = links.iter().find(|link| link.index == index)?;
-    Some(if link.mtu < NO_REAL_LIMIT { link.mtu } else { ETHERNET_MTU })
+    Some(if link.mtu < LOOPBACK_MTU_THRESHOLD { link.mtu } else { ETHERNET_MTU })
 }

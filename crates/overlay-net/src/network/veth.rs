@@ -14,11 +14,9 @@ use crate::kernel::netns::NetNs;
 use crate::kernel::{rps, sysctl};
 use crate::naming;
 use crate::netlink::link;
-use crate::netlink::link::{
-    Batch, Links, Mac, Neighbour, Neighbour6, Route, Route6, Selector, Veth,
-};
+use crate::netlink::link::{Batch, Links, Mac, Neighbor, Neighbor6, Route, Route6, Selector, Veth};
 use crate::netlink::message::Socket;
-use crate::network::Station;
+use crate::network::LocalEndpointLink;
 use crate::record::NetworkRecord;
 use crate::table::{Attachment, Ipv6Subnet};
 
@@ -52,38 +50,38 @@ impl VethLink<'_> {
         };
         let link = outer.ns().run(create).await??;
         if let Some(subnet) = self.network.ipv6 {
-            let address = subnet.address_of(self.address);
+            let address = subnet.derive_address(self.address);
             let mac = self.mac();
             outer.set_routes6(vec![(Ipv6Net::from(address), Route6::Link { link })]).await?;
-            outer.set_neighbour6(link, Neighbour6 { address, mac }).await?;
+            outer.set_neighbor6(link, Neighbor6 { address, mac }).await?;
             let eth = naming::eth(self.position);
             self.configure_ipv6(&Links::open(inner).await?, &eth, subnet).await?;
         }
         if !self.attachment.extra.is_empty() {
-            self.add_extra(outer, link, &Links::open(inner).await?).await?;
+            self.add_extra_addresses(outer, link, &Links::open(inner).await?).await?;
         }
         Ok(link)
     }
 
     /// The hardware address of the container's end.
     fn mac(&self) -> Mac {
-        Station::new(self.attachment, self.address, 0).mac
+        LocalEndpointLink::new(self.attachment, self.address, 0).mac
     }
 
     /// Adds the addresses beside the first one, and the way to them from the network.
-    async fn add_extra(&self, outer: &Links, link: u32, inner: &Links) -> Result<()> {
+    async fn add_extra_addresses(&self, outer: &Links, link: u32, inner: &Links) -> Result<()> {
         let (eth, mac) = (inner.index(&naming::eth(self.position)).await?, self.mac());
         for address in self.attachment.extra.iter().copied() {
             match address {
                 IpAddr::V4(address) => {
-                    inner.add_address_at(eth, address.into(), 32, true).await?;
+                    inner.add_address_by_index(eth, address.into(), 32, true).await?;
                     outer.set_route(Ipv4Net::from(address), Route::Link { link }).await?;
-                    outer.set_neighbour(link, Neighbour::Address { address, mac }).await?;
+                    outer.set_neighbor(link, Neighbor::Address { address, mac }).await?;
                 }
                 IpAddr::V6(address) => {
-                    inner.add_address_at(eth, address.into(), 128, true).await?;
+                    inner.add_address_by_index(eth, address.into(), 128, true).await?;
                     outer.set_routes6(vec![(address.into(), Route6::Link { link })]).await?;
-                    outer.set_neighbour6(link, Neighbour6 { address, mac }).await?;
+                    outer.set_neighbor6(link, Neighbor6 { address, mac }).await?;
                 }
             }
         }
@@ -93,9 +91,9 @@ impl VethLink<'_> {
     /// The calling thread begins in the network's namespace and ends in the sandbox's.
     fn create_here(&self, inner: &NetNs) -> Result<u32> {
         let (name, eth) = (self.name(), naming::eth(self.position));
-        let what =
+        let operation =
             || format!("connect sandbox {} with network {}", self.sandbox, self.network.name);
-        let outer = Socket::open_here(SockProtocol::NetlinkRoute).context(what)?;
+        let outer = Socket::open_here(SockProtocol::NetlinkRoute).context(operation)?;
         let mac = self.mac();
         let mtu = self.network.mtu;
         let veth = Veth {
@@ -106,27 +104,27 @@ impl VethLink<'_> {
             peer_mac: Some(mac),
             peer_ns: inner,
             mtu: Some(mtu),
-            gso_max: self.network.encrypted.then(|| swarm_tunnel::superframe(mtu)),
+            gso_max: self.network.encrypted.then(|| swarm_wireguard::max_gso_size(mtu)),
         };
         let add = Batch::default().veth(&veth);
         match add.commit(&outer) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) => {
-                Batch::default().delete(&name).commit(&outer).context(what)?;
+                Batch::default().delete(&name).commit(&outer).context(operation)?;
                 add.commit(&outer)
             }
-            added => added,
+            result => result,
         }
-        .context(what)?;
-        let link = if_nametoindex(name.as_str()).context(what)?;
+        .context(operation)?;
+        let link = if_nametoindex(name.as_str()).context(operation)?;
         let route = [(Ipv4Net::from(self.address), Route::Link { link })];
-        let routing = Batch::default().routes(route).neighbour(link, self.address, mac);
-        routing.commit(&outer).context(what)?;
+        let routing = Batch::default().routes(route).neighbor(link, self.address, mac);
+        routing.commit(&outer).context(operation)?;
         if !self.network.encrypted {
-            rps::follow_programs_here(&name);
+            rps::enable_link_rfs(&name);
         }
-        inner.enter_here()?;
-        self.configure_here(&eth).context(what)?;
-        link::wait_ready_on(&outer, link).context(what)?;
+        inner.enter()?;
+        self.configure_here(&eth).context(operation)?;
+        link::wait_ready_on(&outer, link).context(operation)?;
         Ok(link)
     }
 
@@ -152,7 +150,7 @@ impl VethLink<'_> {
     fn configure_here(&self, eth: &str) -> io::Result<()> {
         let link = if_nametoindex(eth)?;
         let batch = Batch::default().address(link, self.address, self.prefix()).up(eth);
-        let batch = batch.neighbour(link, self.network.gateway, naming::ROUTER_MAC);
+        let batch = batch.neighbor(link, self.network.gateway, naming::ROUTER_MAC);
         batch.routes(self.routes(link)).commit_here()?;
         if self.network.ingress {
             // Replies return this way also to clients whose address is in another network of the container.
@@ -163,7 +161,7 @@ impl VethLink<'_> {
     }
 
     async fn add_address(&self, inner: &Links, link: u32) -> Result<()> {
-        inner.add_address_at(link, IpAddr::V4(self.address), self.prefix(), true).await
+        inner.add_address_by_index(link, IpAddr::V4(self.address), self.prefix(), true).await
     }
 
     /// Prefix length of the subnet that the address is in.
@@ -198,11 +196,11 @@ impl VethLink<'_> {
     async fn configure_ipv6(&self, inner: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
         sysctl::write(inner.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
         let link = inner.index(eth).await?;
-        let address = subnet.address_of(self.address);
+        let address = subnet.derive_address(self.address);
         let prefix = subnet.subnet.prefix_len();
-        inner.add_address_at(link, IpAddr::V6(address), prefix, true).await?;
+        inner.add_address_by_index(link, IpAddr::V6(address), prefix, true).await?;
         let (gateway, mac) = (subnet.gateway, naming::ROUTER_MAC);
-        inner.set_neighbour6(link, Neighbour6 { address: gateway, mac }).await?;
+        inner.set_neighbor6(link, Neighbor6 { address: gateway, mac }).await?;
         let to_subnet = (subnet.subnet.trunc(), Route6::Via { gateway, link });
         let to_gateway = (Ipv6Net::from(gateway), Route6::Link { link });
         inner.set_routes6(vec![to_gateway, to_subnet]).await?;

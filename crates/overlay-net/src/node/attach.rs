@@ -14,13 +14,13 @@ impl NodeNet {
         &self,
         state: &mut State,
         id: &str,
-        wanted: Vec<Attachment>,
+        desired: Vec<Attachment>,
     ) -> Result<()> {
         let SandboxState { record, ready, .. } = state.sandbox_mut(id)?;
-        let is_unwanted = |attachment: &&Attachment| !wanted.contains(attachment);
-        let removed: Vec<Attachment> = record.attachments().filter(is_unwanted).cloned().collect();
+        let is_stale = |attachment: &&Attachment| !desired.contains(attachment);
+        let removed: Vec<Attachment> = record.attachments().filter(is_stale).cloned().collect();
         let is_new = |attachment: &Attachment| record.attachments().all(|a| a != attachment);
-        let added: Vec<Attachment> = wanted.into_iter().filter(is_new).collect();
+        let added: Vec<Attachment> = desired.into_iter().filter(is_new).collect();
         // An earlier update may have failed half-way: then the sandbox is not ready, and the record is saved again.
         if removed.is_empty() && added.is_empty() && *ready {
             return Ok(());
@@ -36,7 +36,7 @@ impl NodeNet {
             self.detach(state, id, attachment).await?;
         }
         for attachment in added {
-            state.attach_again(id, attachment)?;
+            state.attach_existing(id, attachment)?;
         }
         self.inner.records.save_sandbox(&state.sandbox_mut(id)?.record).await
     }
@@ -46,9 +46,9 @@ impl NodeNet {
         let address = ipv4("address", attachment.address)?;
         // The links of a network that has been removed are gone already.
         if let Ok(network) = state.network_mut(&attachment.network_id) {
-            network.note_detached(address);
+            network.record_detached(address);
             let (links, flows) = (network.links.clone(), network.flows.clone());
-            flows.delete(move |flow| flow.touches(address)).await?;
+            flows.delete(move |flow| flow.involves(address)).await?;
             links.delete(&naming::veth(&attachment.network_id, id)).await?;
         }
         let sandbox = state.sandbox_mut(id)?;
@@ -75,12 +75,12 @@ impl NodeNet {
 
 impl State {
     /// Records an attachment of a sandbox that exists already.
-    fn attach_again(&mut self, id: &str, attachment: Attachment) -> Result<()> {
+    fn attach_existing(&mut self, id: &str, attachment: Attachment) -> Result<()> {
         let unknown = || NetError::UnknownSandbox(id.to_owned());
         let mut sandbox = self.sandboxes.remove(id).ok_or_else(unknown)?;
-        let attached = self.attach(&mut sandbox, attachment);
+        let result = self.attach(&mut sandbox, attachment);
         sandbox.ready = false;
         self.sandboxes.insert(id.to_owned(), sandbox);
-        attached
+        result
     }
 }

@@ -17,14 +17,14 @@ use crate::netlink::link::HostRoute;
 use crate::uplink;
 
 /// Most subnets that are reported: managers keep them for each node of the cluster.
-const REPORTED_MAX: usize = 256;
+const MAX_REPORTED_SUBNETS: usize = 256;
 /// Routes with a shorter prefix count as default routes: VPNs split the default route in two.
-const PREFIX_MIN: u8 = 8;
+const MIN_PREFIX_LEN: u8 = 8;
 /// If there are too many routes, the subnets with these prefix lengths that contain them are reported. There are no more than
 /// [`REPORTED_MAX`] with the last one.
-const COARSER_PREFIXES: [u8; 5] = [24, 20, 16, 12, PREFIX_MIN];
+const AGGREGATE_PREFIX_LENS: [u8; 5] = [24, 20, 16, 12, MIN_PREFIX_LEN];
 /// Loopback, link-local and multicast addresses, which have no meaning beyond the host or its links.
-const LOCAL: [Ipv4Net; 3] = [
+const LOCAL_RANGES: [Ipv4Net; 3] = [
     uplink::LOOPBACK,
     Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 3),
@@ -34,19 +34,20 @@ impl NodeNet {
     /// Subnets that the host has routes to, in order, none within another. More than 256 are reported as fewer, larger ones.
     pub async fn host_routes(&self) -> Result<Vec<Ipv4Net>> {
         // All share one netlink connection, on which the kernel answers one request for a list at a time.
-        let _one = self.inner.state.lock().await;
+        let _guard = self.inner.state.lock().await;
         let links = &self.inner.host.links;
-        let own: BTreeSet<u32> = links
+        let uplinks: BTreeSet<u32> = links
             .list()
             .await?
             .into_iter()
             .filter(|link| link.name.starts_with(UPLINK_PREFIX))
             .map(|link| link.index)
             .collect();
-        let all = links.ns().run(link::host_routes_here).await?;
-        let all = all.context(|| "list the host's routes".to_owned())?;
-        let is_own = |route: &HostRoute| route.link.is_some_and(|link| own.contains(&link));
-        Ok(reported(all.into_iter().filter(|route| !is_own(route))))
+        let routes = links.ns().run(link::host_routes_here).await?;
+        let routes = routes.context(|| "list the host's routes".to_owned())?;
+        let is_uplink_route =
+            |route: &HostRoute| route.link.is_some_and(|link| uplinks.contains(&link));
+        Ok(summarize_routes(routes.into_iter().filter(|route| !is_uplink_route(route))))
     }
 
     /// The address at which containers of a network reach the host.
@@ -57,7 +58,7 @@ impl NodeNet {
 
     /// The data-path address, if the host does not have it any more.
     pub async fn lost_data_path_address(&self) -> Result<Option<Ipv4Addr>> {
-        let _one = self.inner.state.lock().await;
+        let _guard = self.inner.state.lock().await;
         let host = &self.inner.host;
         Ok(self
             .inner
@@ -83,55 +84,55 @@ impl NodeNet {
             return Ok(Vec::new());
         }
         let mut chains = state.nftables.blocking_chains(traffic).await?;
-        let legacy = move || iptables::blocking_chain_here(traffic);
+        let legacy = move || iptables::find_blocking_chain(traffic);
         let legacy = self.inner.host.links.ns().run(legacy).await?;
         chains.extend(legacy.context(|| "read the host's iptables".to_owned())?);
         Ok(chains)
     }
 }
 
-fn reported(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
-    let counts = |net: &Ipv4Net| {
-        net.prefix_len() >= PREFIX_MIN && !LOCAL.iter().any(|local| local.contains(net))
+fn summarize_routes(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
+    let is_relevant = |net: &Ipv4Net| {
+        net.prefix_len() >= MIN_PREFIX_LEN && !LOCAL_RANGES.iter().any(|local| local.contains(net))
     };
-    let mut reported = outermost(routes.map(|route| route.to.trunc()).filter(counts).collect());
-    for length in COARSER_PREFIXES {
-        if reported.len() <= REPORTED_MAX {
+    let mut subnets = outermost(routes.map(|route| route.to.trunc()).filter(is_relevant).collect());
+    for length in AGGREGATE_PREFIX_LENS {
+        if subnets.len() <= MAX_REPORTED_SUBNETS {
             break;
         }
         let widen = |net: Ipv4Net| {
             let length = length.min(net.prefix_len());
             Ipv4Net::new(net.network(), length).map_or(net, |wider| wider.trunc())
         };
-        reported = outermost(reported.into_iter().map(widen).collect());
+        subnets = outermost(subnets.into_iter().map(widen).collect());
     }
-    reported
+    subnets
 }
 
 /// Subnets that are in no other one.
 fn outermost(nets: BTreeSet<Ipv4Net>) -> Vec<Ipv4Net> {
-    let mut kept: Vec<Ipv4Net> = Vec::new();
+    let mut result: Vec<Ipv4Net> = Vec::new();
     // They are sorted by address and then by prefix length: a subnet comes after the one that contains it.
     for net in nets {
-        if kept.last().is_none_or(|last| !last.contains(&net)) {
-            kept.push(net);
+        if result.last().is_none_or(|last| !last.contains(&net)) {
+            result.push(net);
         }
     }
-    kept
+    result
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn reported_of(texts: &[&str]) -> Vec<String> {
-        let route = |text: &&str| HostRoute { to: text.parse().unwrap(), link: Some(2) };
-        reported(texts.iter().map(route)).iter().map(ToString::to_string).collect()
+    fn summarize(cidrs: &[&str]) -> Vec<String> {
+        let route = |cidr: &&str| HostRoute { to: cidr.parse().unwrap(), link: Some(2) };
+        summarize_routes(cidrs.iter().map(route)).iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn what_leads_everywhere_or_nowhere_else_does_not_count() {
-        let all = [
+    fn ignores_default_and_local_routes() {
+        let destinations = [
             "0.0.0.0/0",
             "0.0.0.0/1",
             "128.0.0.0/1",
@@ -143,21 +144,24 @@ mod tests {
             "192.0.2.0/24",
             "192.0.2.7/32",
         ];
-        assert_eq!(reported_of(&all), ["10.0.0.0/8", "172.17.0.0/16", "192.0.2.0/24"]);
+        assert_eq!(summarize(&destinations), ["10.0.0.0/8", "172.17.0.0/16", "192.0.2.0/24"]);
     }
 
     #[test]
-    fn very_many_routes_are_told_as_few_that_hold_them_all() {
+    fn aggregates_large_route_tables() {
         let routes = (0..200_000_u32).map(|n| {
             let to = Ipv4Net::new(Ipv4Addr::from_bits(0x0b00_0000 + n * 0x1000), 28).unwrap();
             HostRoute { to, link: None }
         });
-        let all: Vec<HostRoute> = routes.collect();
-        let reported = reported(all.iter().copied());
-        assert!(reported.len() <= REPORTED_MAX, "{}", reported.len());
+        let host_routes: Vec<HostRoute> = routes.collect();
+        let subnets = summarize_routes(host_routes.iter().copied());
+        assert!(subnets.len() <= MAX_REPORTED_SUBNETS, "{}", subnets.len());
         assert!(
-            all.iter().step_by(97).all(|route| reported.iter().any(|net| net.contains(&route.to)))
+            host_routes
+                .iter()
+                .step_by(97)
+                .all(|route| subnets.iter().any(|net| net.contains(&route.to)))
         );
-        assert!(!reported.iter().any(|net| net.contains(&Ipv4Addr::new(10, 0, 0, 1))));
+        assert!(!subnets.iter().any(|net| net.contains(&Ipv4Addr::new(10, 0, 0, 1))));
     }
 }

@@ -38,7 +38,7 @@ impl NodeNet {
     }
 
     /// The ports of the host that lead to containers of its users, each with the id of its container.
-    pub async fn user_ports(&self) -> Vec<(String, HostPort)> {
+    pub async fn standalone_ports(&self) -> Vec<(String, HostPort)> {
         let state = self.inner.state.lock().await;
         let ports = state.sandboxes.values().filter_map(|sandbox| {
             let id = sandbox.record.id.strip_prefix(NODE_PREFIX)?;
@@ -57,12 +57,12 @@ impl NodeNet {
     }
 
     /// Takes all ports of the host from a sandbox.
-    pub async fn withdraw_ports(&self, id: &str) -> Result<()> {
+    pub async fn unpublish_ports(&self, id: &str) -> Result<()> {
         let mut state = self.inner.state.lock().await;
         let sandbox = state.sandbox_mut(id)?;
         let ports = std::mem::take(&mut sandbox.record.ports);
         // Nobody else gets them before the rules are gone.
-        let _held = std::mem::take(&mut sandbox.reservations);
+        let _reservations = std::mem::take(&mut sandbox.reservations);
         let record = sandbox.record.clone();
         if ports.is_empty() {
             return Ok(());
@@ -95,7 +95,7 @@ impl NodeNet {
         };
         let network_id = attachment.network_id.clone();
         let address = ipv4("address", attachment.address)?;
-        state.check_free(&id, port, &sandbox.record.ports)?;
+        state.check_port_available(&id, port, &sandbox.record.ports)?;
         let reservation = self.reserve(&id, port).await?;
         let mut bound = BoundPort {
             port: HostPort { published: reservation.port, ..*port },
@@ -103,8 +103,8 @@ impl NodeNet {
             address,
             inner: reservation.port,
         };
-        let taken = state.inner_ports(&bound, &sandbox.record.ports);
-        while taken.contains(&bound.inner) {
+        let used = state.inner_ports(&bound, &sandbox.record.ports);
+        while used.contains(&bound.inner) {
             // The same port is published on two addresses of the host. Behind the uplink any other number will do.
             bound.inner = bound.inner.checked_add(1).unwrap_or(1);
         }
@@ -116,8 +116,8 @@ impl NodeNet {
     async fn reserve(&self, id: &str, port: &HostPort) -> Result<Reservation> {
         let host = self.inner.host.links.ns();
         let address = port.host_ip.map(|ip| ipv4("host ip", ip)).transpose()?;
-        let reserved = reserve(host, address, port.protocol, port.published).await;
-        reserved.map_err(|error| match error.errno() {
+        let result = reserve(host, address, port.protocol, port.published).await;
+        result.map_err(|error| match error.errno() {
             Some(libc::EADDRINUSE) => port_taken(id, port, "a process of the host".to_owned()),
             _ => error,
         })
@@ -126,44 +126,47 @@ impl NodeNet {
 
 impl State {
     /// Refuses a host port that another container or a published service has.
-    fn check_free(&self, id: &str, port: &HostPort, own: &[BoundPort]) -> Result<()> {
-        let same = |protocol: Protocol, published: u16| {
+    fn check_port_available(&self, id: &str, port: &HostPort, pending: &[BoundPort]) -> Result<()> {
+        let is_same_port = |protocol: Protocol, published: u16| {
             protocol == port.protocol && published == port.published && published != 0
         };
-        if self.ingress.iter().any(|p| same(p.protocol, p.published)) {
+        if self.ingress.iter().any(|p| is_same_port(p.protocol, p.published)) {
             return Err(port_taken(id, port, "a published service".to_owned()));
         }
-        let clash = |other: &HostPort| {
-            let any = |ip: Option<IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
-            let meet = any(other.host_ip) || any(port.host_ip) || other.host_ip == port.host_ip;
-            meet && same(other.protocol, other.published)
+        let conflicts = |other: &HostPort| {
+            let is_wildcard = |ip: Option<IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
+            let overlaps = is_wildcard(other.host_ip)
+                || is_wildcard(port.host_ip)
+                || other.host_ip == port.host_ip;
+            overlaps && is_same_port(other.protocol, other.published)
         };
         for sandbox in self.sandboxes.values() {
-            if sandbox.record.ports.iter().any(|bound| clash(&bound.port)) {
+            if sandbox.record.ports.iter().any(|bound| conflicts(&bound.port)) {
                 return Err(port_taken(id, port, format!("sandbox {}", sandbox.record.id)));
             }
         }
-        if own.iter().any(|bound| clash(&bound.port)) {
+        if pending.iter().any(|bound| conflicts(&bound.port)) {
             return Err(port_taken(id, port, "itself".to_owned()));
         }
         Ok(())
     }
 
     /// The inner ports that are taken in the network of a port, for its protocol.
-    fn inner_ports(&self, bound: &BoundPort, own: &[BoundPort]) -> BTreeSet<u16> {
-        let all = self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).chain(own);
-        let near = all.filter(|other| {
+    fn inner_ports(&self, bound: &BoundPort, pending: &[BoundPort]) -> BTreeSet<u16> {
+        let ports =
+            self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).chain(pending);
+        let same_network = ports.filter(|other| {
             other.network_id == bound.network_id && other.port.protocol == bound.port.protocol
         });
-        near.map(|other| other.inner).collect()
+        same_network.map(|other| other.inner).collect()
     }
 }
 
 fn port_taken(id: &str, port: &HostPort, holder: String) -> NetError {
-    NetError::PortTaken {
+    NetError::PortInUse {
         port: port.published,
         protocol: port.protocol.name(),
-        wanted_by: format!("sandbox {id}"),
+        requested_by: format!("sandbox {id}"),
         holder,
     }
 }

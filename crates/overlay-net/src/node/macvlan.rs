@@ -88,18 +88,18 @@ impl NodeNet {
         &self,
         state: &State,
         sandbox: &str,
-        (ns, found): (&NetNs, &NamespaceState),
+        (ns, observed): (&NetNs, &NamespaceState),
         changes: &mut Changes,
     ) -> Result<()> {
         let attachments = state.sandboxes.get(sandbox).map_or(&[][..], |s| &s.record.macvlans);
         for attachment in attachments {
             let eth = naming::eth(attachment.position);
-            if found.links.get(&eth).is_some_and(|(_, up)| *up) {
+            if observed.links.get(&eth).is_some_and(|(_, up)| *up) {
                 continue;
             }
             self.check_parent(&attachment.network).await?;
             self.connect_macvlan(state, sandbox, attachment, &Links::open(ns).await?).await?;
-            changes.note(ObjectKind::Link, eth);
+            changes.record(ObjectKind::Link, eth);
         }
         Ok(())
     }

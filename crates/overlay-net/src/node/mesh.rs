@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_tunnel::protocol::Status;
+use swarm_wireguard::protocol::Status;
 
 use super::NodeNet;
 use crate::change::Changes;
@@ -24,8 +24,8 @@ impl NodeNet {
 
     /// Forgets this node's keys. A node that leaves its cluster and joins again has another id, and the other nodes know both ids
     /// for a while: with the same key they would take one for the other.
-    pub async fn forget_keys(&self) -> Result<()> {
-        self.inner.tunnel.forget_keys(&self.inner.records).await
+    pub async fn delete_keys(&self) -> Result<()> {
+        self.inner.tunnel.delete_keys(&self.inner.records).await
     }
 
     /// Has this node be reached at another address from now on: one of the host's, or a loopback address while the node is in no
@@ -36,10 +36,10 @@ impl NodeNet {
         if host.endpoint() == endpoint {
             return Ok(());
         }
-        self.inner.underlay.move_to(&host.links, endpoint.address).await?;
-        host.move_to(endpoint);
+        self.inner.underlay.set_address(&host.links, endpoint.address).await?;
+        host.set_endpoint(endpoint);
         if endpoint.address.is_loopback() {
-            self.inner.records.forget_nodes().await?;
+            self.inner.records.delete_nodes().await?;
             state.nodes = None;
         }
         // The links to the other nodes have the old address, so the next application reads them.
@@ -57,14 +57,14 @@ impl NodeNet {
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
-    /// The status of `swarmd-tunnel`, which is started again if it has died. None if this node has no encrypted network.
+    /// The status of `swarmd-wireguard`, which is started again if it has died. None if this node has no encrypted network.
     pub async fn tunnel_status(&self) -> Result<Option<Status>> {
         self.inner.tunnel.status().await
     }
 
-    /// Waits until `swarmd-tunnel` has ended. Applying any encrypted network starts it again.
-    pub async fn tunnel_ended(&self) {
-        self.inner.tunnel.ended().await;
+    /// Waits until `swarmd-wireguard` has ended. Applying any encrypted network starts it again.
+    pub async fn wait_tunnel_exit(&self) {
+        self.inner.tunnel.wait_exit().await;
     }
 
     /// The UDP port of encrypted networks, or of the others.

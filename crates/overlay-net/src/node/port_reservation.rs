@@ -28,23 +28,23 @@ pub(crate) async fn reserve(
     protocol: Protocol,
     port: u16,
 ) -> Result<Reservation> {
-    let at = SocketAddrV4::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED), port);
-    let bound = host.run(move || bind_here(at, protocol)).await?;
-    bound.context(|| format!("reserve port {port}/{protocol}"))
+    let addr = SocketAddrV4::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED), port);
+    let result = host.run(move || bind_here(addr, protocol)).await?;
+    result.context(|| format!("reserve port {port}/{protocol}"))
 }
 
-fn bind_here(at: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation> {
-    let (kind, number) = match protocol {
+fn bind_here(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation> {
+    let (kind, sock_protocol) = match protocol {
         Protocol::Tcp => (SockType::Stream, Some(SockProtocol::Tcp)),
         Protocol::Udp => (SockType::Datagram, Some(SockProtocol::Udp)),
         Protocol::Sctp => (SockType::Stream, Some(SockProtocol::Sctp)),
     };
-    let socket = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, number)?;
+    let socket = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, sock_protocol)?;
     if protocol == Protocol::Tcp {
         // Connections that an earlier holder has closed do not keep the port.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     }
-    bind(socket.as_raw_fd(), &SockaddrIn::from(at))?;
+    bind(socket.as_raw_fd(), &SockaddrIn::from(addr))?;
     let port = getsockname::<SockaddrIn>(socket.as_raw_fd())?.port();
     Ok(Reservation { port, _socket: socket })
 }

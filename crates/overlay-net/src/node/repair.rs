@@ -1,7 +1,7 @@
 //! Compares the kernel's state with what was applied last. Differences come from a crash, a person or another program. They are
 //! corrected one by one, and nothing else is touched.
 
-use super::{Basis, NodeNet};
+use super::{Baseline, NodeNet};
 use crate::change::{Change, Changes, ObjectKind};
 use crate::error::{NetError, Result};
 use crate::kernel::sysctl;
@@ -12,17 +12,17 @@ use crate::netlink::link::Links;
 #[derive(Debug)]
 pub struct Repair {
     /// `network web`, `sandbox 4f…` or `host`.
-    pub place: String,
+    pub resource: String,
     /// What has been repaired, or why that failed.
     pub outcome: Result<Vec<Change>, NetError>,
 }
 
 impl Repair {
     /// None where nothing was wrong.
-    fn new(place: String, outcome: Result<Changes>) -> Option<Self> {
+    fn new(resource: String, outcome: Result<Changes>) -> Option<Self> {
         let outcome = outcome.map(Changes::into_repairs);
-        let is_nothing = matches!(&outcome, Ok(changes) if changes.is_empty());
-        (!is_nothing).then_some(Self { place, outcome })
+        let is_empty = matches!(&outcome, Ok(changes) if changes.is_empty());
+        (!is_empty).then_some(Self { resource, outcome })
     }
 }
 
@@ -41,7 +41,7 @@ impl NodeNet {
     pub async fn repair_networks(&self) -> Vec<Repair> {
         let mut repairs = Vec::new();
         for id in self.list().await {
-            let name = self.name_of(&id).await;
+            let name = self.network_name(&id).await;
             let outcome = self.reconcile_network(&id).await;
             repairs.extend(Repair::new(format!("network {name}"), outcome));
         }
@@ -54,7 +54,7 @@ impl NodeNet {
         Repair::new(format!("sandbox {id}"), self.reconcile_sandbox(id).await)
     }
 
-    async fn name_of(&self, id: &str) -> String {
+    async fn network_name(&self, id: &str) -> String {
         let state = self.inner.state.lock().await;
         state.networks.get(id).map_or_else(|| id.to_owned(), |n| n.record.name.clone())
     }
@@ -65,12 +65,12 @@ impl NodeNet {
         let Some(table) = state.networks.get(id).and_then(|n| n.table.clone()) else {
             return Ok(changes);
         };
-        self.reconcile(&mut state, &table, Basis::Kernel, &mut changes).await?;
+        self.reconcile(&mut state, &table, Baseline::Kernel, &mut changes).await?;
         // Links have settings of their own, so these come after the links.
-        for path in state.network(id)?.restore_settings().await? {
-            changes.note(ObjectKind::Setting, path);
+        for path in state.network(id)?.restore_sysctls().await? {
+            changes.record(ObjectKind::Setting, path);
         }
-        state.network_mut(id)?.remember_rules().await?;
+        state.network_mut(id)?.snapshot_rules().await?;
         Ok(changes)
     }
 
@@ -81,19 +81,19 @@ impl NodeNet {
         };
         let Some(ns) = &sandbox.ns else { return Ok(changes) };
         if ns.pin(&self.inner.records.sandbox_pin(id))? {
-            changes.note(ObjectKind::Namespace, id);
+            changes.record(ObjectKind::Namespace, id);
         }
-        let found = Links::read_namespace(ns).await?;
-        self.repair_macvlans(&state, id, (ns, &found), &mut changes).await?;
+        let observed = Links::read_namespace(ns).await?;
+        self.repair_macvlans(&state, id, (ns, &observed), &mut changes).await?;
         let veths = state.veths(id)?;
         let damaged: Vec<_> =
-            veths.iter().filter_map(|veth| Some((veth, veth.missing(&found)?))).collect();
-        let is_lo_down = found.links.get("lo").is_some_and(|(_, up)| !up);
+            veths.iter().filter_map(|veth| Some((veth, veth.find_missing(&observed)?))).collect();
+        let is_lo_down = observed.links.get("lo").is_some_and(|(_, up)| !up);
         if is_lo_down || !damaged.is_empty() {
             let inner = Links::open(ns).await?;
             if is_lo_down {
                 inner.set_up("lo").await?;
-                changes.note(ObjectKind::Link, "lo");
+                changes.record(ObjectKind::Link, "lo");
             }
             for (veth, missing) in damaged {
                 veth.restore(&inner, missing, &mut changes).await?;
@@ -110,10 +110,10 @@ impl NodeNet {
             settings.extend(sysctl::host_uplink(&naming::uplink(&network.record.id)));
         }
         for path in sysctl::restore(self.inner.host.links.ns(), settings).await? {
-            changes.note(ObjectKind::Setting, path);
+            changes.record(ObjectKind::Setting, path);
         }
         self.set_host_rules(&mut state, &mut changes).await?;
-        state.nftables.remember().await?;
+        state.nftables.capture_inventory().await?;
         Ok(changes)
     }
 }

@@ -18,10 +18,10 @@ use crate::kernel::{netns, user_namespace};
 use crate::naming;
 use crate::netfilter::conntrack::Flows;
 use crate::netlink::link::{Link, Links};
-use crate::network::Station;
+use crate::network::LocalEndpointLink;
 use crate::network::veth::VethLink;
 use crate::record::{NetworkRecord, SandboxRecord};
-use crate::table::{Attachment, HostPort, Sandbox, check_id, ipv4};
+use crate::table::{Attachment, HostPort, Sandbox, ipv4, validate_id};
 
 /// The user namespace that owns a container's network namespace: its root may change the network.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ enum Owner {
 }
 
 /// What a new sandbox is to have.
-struct Request<'a> {
+struct SandboxSpec<'a> {
     attachments: Vec<Attachment>,
     ports: &'a [HostPort],
     owner: Owner,
@@ -50,7 +50,7 @@ impl NodeNet {
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
     ) -> Result<Sandbox> {
-        self.make_sandbox(id, attachments, ports, Owner::Host).await
+        self.ensure_sandbox(id, attachments, ports, Owner::Host).await
     }
 
     /// Like [`NodeNet::create_sandbox`], for a container that has a user namespace of its own, which owns its network.
@@ -60,23 +60,23 @@ impl NodeNet {
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
     ) -> Result<Sandbox> {
-        self.make_sandbox(id, attachments, ports, Owner::Container).await
+        self.ensure_sandbox(id, attachments, ports, Owner::Container).await
     }
 
-    async fn make_sandbox(
+    async fn ensure_sandbox(
         &self,
         id: &str,
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
         owner: Owner,
     ) -> Result<Sandbox> {
-        check_id("sandbox", id)?;
-        self.wait_deleting(id).await;
+        validate_id("sandbox", id)?;
+        self.wait_for_deletion(id).await;
         let mut state = self.inner.state.lock().await;
         let is_new = !state.sandboxes.contains_key(id);
         if is_new {
-            let request = Request { attachments, ports: &ports, owner };
-            self.register(&mut state, id, request).await?;
+            let spec = SandboxSpec { attachments, ports: &ports, owner };
+            self.register(&mut state, id, spec).await?;
         } else {
             self.update_attachments(&mut state, id, attachments).await?;
         }
@@ -95,7 +95,7 @@ impl NodeNet {
     /// Deletes a container's namespace, links and tracked connections, if they are there. Returns when no rule leads to it; the
     /// rest is deleted in the background.
     pub async fn delete_sandbox(&self, id: &str) -> Result<()> {
-        check_id("sandbox", id)?;
+        validate_id("sandbox", id)?;
         let mut state = self.inner.state.lock().await;
         if state.sandboxes.contains_key(id) {
             self.tear_down(&mut state, id).await;
@@ -109,7 +109,7 @@ impl NodeNet {
     }
 
     /// The file of a container's namespace, also before that is made.
-    pub fn sandbox_file(&self, id: &str) -> PathBuf {
+    pub fn sandbox_path(&self, id: &str) -> PathBuf {
         self.inner.records.sandbox_pin(id)
     }
 
@@ -122,18 +122,18 @@ impl NodeNet {
     }
 
     /// Checks the request, reserves its ports and saves its record, by which it is found again after a crash.
-    async fn register(&self, state: &mut State, id: &str, request: Request<'_>) -> Result<()> {
-        let ids = match request.owner {
+    async fn register(&self, state: &mut State, id: &str, spec: SandboxSpec<'_>) -> Result<()> {
+        let ids = match spec.owner {
             Owner::Host => None,
-            Owner::Container => Some(state.free_ids(id)?),
+            Owner::Container => Some(state.allocate_id_range(id)?),
         };
         let id = id.to_owned();
         let record = SandboxRecord { id, links: vec![], ports: vec![], macvlans: vec![], ids };
         let mut sandbox = SandboxState::new(record);
-        for attachment in request.attachments {
+        for attachment in spec.attachments {
             state.attach(&mut sandbox, attachment)?;
         }
-        for port in request.ports {
+        for port in spec.ports {
             self.publish(state, &mut sandbox, port).await?;
         }
         self.inner.records.save_sandbox(&sandbox.record).await?;
@@ -155,12 +155,12 @@ impl NodeNet {
             let outer = &state.network(&veth.network.id)?.links;
             if is_new || !veth.exists(outer, &ns).await? {
                 let link = veth.create(outer, &ns).await?;
-                let station = Station::new(veth.attachment, veth.address, link);
-                created.push((veth.network.id.clone(), veth.address, station));
+                let local_link = LocalEndpointLink::new(veth.attachment, veth.address, link);
+                created.push((veth.network.id.clone(), veth.address, local_link));
             }
         }
-        for (network, address, station) in created {
-            state.network_mut(&network)?.note_attached(address, station);
+        for (network, address, local_link) in created {
+            state.network_mut(&network)?.record_attached(address, local_link);
         }
         let sandbox = state.sandbox_mut(id)?;
         sandbox.ns = Some(ns);
@@ -168,7 +168,7 @@ impl NodeNet {
         let mut networks: BTreeSet<_> = record.ports.iter().map(|p| p.network_id.clone()).collect();
         let has_ports = !record.ports.is_empty();
         // The rules of the ingress network say whether the container may connect to the outside.
-        networks.extend(state.ingress_network().filter(|id| record.is_on(id)));
+        networks.extend(state.ingress_network().filter(|id| record.is_attached_to(id)));
         let mut changes = Changes::default();
         for network in networks {
             state.set_network_rules(&network, &mut changes).await?;
@@ -188,25 +188,25 @@ impl NodeNet {
         changes: &mut Changes,
     ) -> Result<()> {
         let outer = &state.network(network)?.links;
-        let present: BTreeMap<_, _> = links.iter().map(|link| (link.name.as_str(), link)).collect();
+        let by_name: BTreeMap<_, _> = links.iter().map(|link| (link.name.as_str(), link)).collect();
         for record in state.sandboxes.values().map(|sandbox| &sandbox.record) {
-            if !record.is_on(network) {
+            if !record.is_attached_to(network) {
                 continue;
             }
             let veths = state.veths(&record.id)?;
             let Some(veth) = veths.iter().find(|veth| veth.network.id == network) else { continue };
-            let found = present.get(veth.name().as_str());
-            if found.is_some_and(|link| link.up && link.mtu == veth.network.mtu) {
+            let existing = by_name.get(veth.name().as_str());
+            if existing.is_some_and(|link| link.up && link.mtu == veth.network.mtu) {
                 continue;
             }
             let pin = self.inner.records.sandbox_pin(&record.id);
             let inner = Links::open(&NetNs::open(&pin)?).await?;
-            match found {
+            match existing {
                 Some(link) if link.up => veth.set_mtu(outer, &inner).await?,
                 Some(link) => outer.set_up(&link.name).await?,
                 None => drop(veth.create(outer, inner.ns()).await?),
             }
-            changes.note(ObjectKind::Link, veth.name());
+            changes.record(ObjectKind::Link, veth.name());
         }
         Ok(())
     }
@@ -221,14 +221,14 @@ impl NodeNet {
     ) -> Result<()> {
         let subnets: Vec<Ipv4Net> = state.network(network)?.record.subnets().collect();
         let is_outdated = |sandbox: &&SandboxState| {
-            sandbox.record.is_on(network) && sandbox.routed.get(network) != Some(&subnets)
+            sandbox.record.is_attached_to(network) && sandbox.routed.get(network) != Some(&subnets)
         };
         let outdated: Vec<String> =
             state.sandboxes.values().filter(is_outdated).map(|s| s.record.id.clone()).collect();
         for id in outdated {
             let pin = self.inner.records.sandbox_pin(&id);
             for veth in state.veths(&id)?.iter().filter(|veth| veth.network.id == network) {
-                if let Err(error) = veth.complete(&pin, changes).await {
+                if let Err(error) = veth.repair(&pin, changes).await {
                     // The next repair of the sandbox tries again.
                     tracing::warn!(sandbox = id, %error, "could not set the routes of a sandbox");
                 }
@@ -245,11 +245,11 @@ impl NodeNet {
         let record = sandbox.record;
         if !record.ports.is_empty() {
             let mut changes = Changes::default();
-            let mut done = self.set_host_rules(state, &mut changes).await;
+            let mut result = self.set_host_rules(state, &mut changes).await;
             for bound in &record.ports {
-                done = done.and(state.set_network_rules(&bound.network_id, &mut changes).await);
+                result = result.and(state.set_network_rules(&bound.network_id, &mut changes).await);
             }
-            if let Err(error) = done {
+            if let Err(error) = result {
                 // The next application of a table sets all rules anew.
                 tracing::warn!(
                     sandbox = id, %error,
@@ -257,54 +257,58 @@ impl NodeNet {
                 );
             }
         }
-        let (open, end) = watch::channel(());
-        state.deleting.insert(id.to_owned(), end);
-        let mut places = Vec::new();
+        let (done_tx, done_rx) = watch::channel(());
+        state.deleting.insert(id.to_owned(), done_rx);
+        let mut attachments = Vec::new();
         for attachment in record.attachments() {
             if let Ok(network) = state.network_mut(&attachment.network_id) {
                 if let Ok(address) = ipv4("address", attachment.address) {
-                    network.note_detached(address);
+                    network.record_detached(address);
                 }
                 let (links, flows) = (network.links.clone(), network.flows.clone());
-                places.push((links, flows, attachment.clone()));
+                attachments.push((links, flows, attachment.clone()));
             }
         }
         let node = self.clone();
         self.inner.background.spawn(async move {
-            if let Err(error) = node.delete_links(&record.id, places).await {
+            if let Err(error) = node.delete_links(&record.id, attachments).await {
                 // Its record stays, so the next daemon finds it and deletes it.
                 tracing::warn!(sandbox = record.id, %error, "could not delete a sandbox");
             }
             node.inner.state.lock().await.deleting.remove(&record.id);
-            drop(open);
+            drop(done_tx);
         });
     }
 
     /// Deletes a container's links and connections, given those of its networks, and then its namespace.
-    async fn delete_links(&self, id: &str, places: Vec<(Links, Flows, Attachment)>) -> Result<()> {
-        for (links, flows, attachment) in places {
+    async fn delete_links(
+        &self,
+        id: &str,
+        attachments: Vec<(Links, Flows, Attachment)>,
+    ) -> Result<()> {
+        for (links, flows, attachment) in attachments {
             let (network, address) = (&attachment.network_id, attachment.address);
-            let is_reused = self.inner.state.lock().await.holder_of(network, address).is_some();
+            let is_reused = self.inner.state.lock().await.address_owner(network, address).is_some();
             if !is_reused {
                 let address = ipv4("address", address)?;
-                flows.delete(move |flow| flow.touches(address)).await?;
+                flows.delete(move |flow| flow.involves(address)).await?;
             }
             links.delete(&naming::veth(network, id)).await?;
         }
         netns::delete(&self.inner.records.sandbox_pin(id))?;
-        self.inner.records.forget_sandbox(id).await
+        self.inner.records.delete_sandbox(id).await
     }
 
-    async fn wait_deleting(&self, id: &str) {
-        let end = self.inner.state.lock().await.deleting.get(id).cloned();
-        if let Some(mut end) = end {
+    async fn wait_for_deletion(&self, id: &str) {
+        let done = self.inner.state.lock().await.deleting.get(id).cloned();
+        if let Some(mut done) = done {
             // The channel has no values: it fails when it is closed.
-            while end.changed().await.is_ok() {}
+            while done.changed().await.is_ok() {}
         }
     }
 
     /// Waits for the sandboxes being deleted that may still be attached to a network.
-    pub(super) async fn wait_deleting_of(&self, network: &str) {
+    pub(super) async fn wait_for_network_deletions(&self, network: &str) {
         if self.inner.state.lock().await.networks.contains_key(network) {
             self.wait_deleted().await;
         }
@@ -317,17 +321,18 @@ impl State {
     }
 
     /// The first user id of a free range.
-    fn free_ids(&self, id: &str) -> Result<u32> {
-        let taken = self.sandboxes.values().filter_map(|sandbox| sandbox.record.ids).collect();
-        let none = || NetError::UserNamespace(io::Error::other("no ids are left on this node"));
-        user_namespace::free(&taken, id).ok_or_else(none)
+    fn allocate_id_range(&self, id: &str) -> Result<u32> {
+        let used = self.sandboxes.values().filter_map(|sandbox| sandbox.record.ids).collect();
+        let exhausted =
+            || NetError::UserNamespace(io::Error::other("no ids are left on this node"));
+        user_namespace::find_free_range(&used, id).ok_or_else(exhausted)
     }
 
     /// Adds an attachment to the record of a sandbox, if it is valid.
     pub(super) fn attach(&self, sandbox: &mut SandboxState, attachment: Attachment) -> Result<()> {
         let (id, network) = (&sandbox.record.id, attachment.network_id.clone());
         self.check_attachment(id, &attachment)?;
-        if sandbox.record.is_on(&network) {
+        if sandbox.record.is_attached_to(&network) {
             return Err(NetError::Invalid(format!("sandbox {id} is on {network} twice")));
         }
         let subnets = self.network(&network)?.record.subnets().collect();
@@ -345,21 +350,21 @@ impl State {
                 "address {address} of sandbox {id} is not in subnet {subnet} of network {name}"
             )));
         }
-        if let Some(holder) = self.holder_of(&network.id, attachment.address) {
+        if let Some(owner) = self.address_owner(&network.id, attachment.address) {
             return Err(NetError::Invalid(format!(
-                "address {address} of sandbox {id} is already used by sandbox {holder}"
+                "address {address} of sandbox {id} is already used by sandbox {owner}"
             )));
         }
         Ok(())
     }
 
     /// The sandbox that has an address in a network.
-    fn holder_of(&self, network: &str, address: IpAddr) -> Option<&str> {
-        let has = |sandbox: &&SandboxState| {
-            let mut all = sandbox.record.attachments();
-            all.any(|a| a.network_id == network && a.address == address)
+    fn address_owner(&self, network: &str, address: IpAddr) -> Option<&str> {
+        let has_address = |sandbox: &&SandboxState| {
+            let mut attachments = sandbox.record.attachments();
+            attachments.any(|a| a.network_id == network && a.address == address)
         };
-        self.sandboxes.values().find(has).map(|sandbox| sandbox.record.id.as_str())
+        self.sandboxes.values().find(has_address).map(|sandbox| sandbox.record.id.as_str())
     }
 
     /// The attachment that the default route and host ports go through. It is the one to the ingress network, if there is one:
@@ -383,12 +388,13 @@ impl State {
             return internal;
         }
         for sandbox in self.sandboxes.values() {
-            let is = |a: &Attachment, what: fn(&NetworkRecord) -> bool| {
-                self.networks.get(&a.network_id).is_some_and(|n| what(&n.record))
+            let network_matches = |a: &Attachment, predicate: fn(&NetworkRecord) -> bool| {
+                self.networks.get(&a.network_id).is_some_and(|n| predicate(&n.record))
             };
-            let all = sandbox.record.attachments();
-            let (ingress, others): (Vec<_>, Vec<_>) = all.partition(|a| is(a, |n| n.ingress));
-            if !others.is_empty() && others.iter().all(|a| is(a, |n| n.internal)) {
+            let attachments = sandbox.record.attachments();
+            let (ingress, rest): (Vec<_>, Vec<_>) =
+                attachments.partition(|a| network_matches(a, |n| n.ingress));
+            if !rest.is_empty() && rest.iter().all(|a| network_matches(a, |n| n.internal)) {
                 internal.extend(ingress.iter().filter_map(|a| ipv4("address", a.address).ok()));
             }
         }

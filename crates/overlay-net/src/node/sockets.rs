@@ -16,35 +16,37 @@ use crate::rules::{self, sandbox::Resolver};
 const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
 /// Every container's resolver. Its port is one that programs hardly ask for by its number.
 const RESOLVER: Resolver =
-    Resolver { address: Ipv4Addr::new(127, 0, 0, 11), asked: 53, port: 61053 };
+    Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, port: 61053 };
 
 impl NodeNet {
     /// Opens the sockets of a sandbox's resolver, which programs reach at 127.0.0.11:53, in non-blocking mode.
     pub async fn resolver_sockets(&self, id: &str) -> Result<(UdpSocket, TcpListener)> {
-        let made = self.run_in_sandbox(id, || {
-            let at = (RESOLVER.address, RESOLVER.port);
-            let (udp, tcp) = (UdpSocket::bind(at)?, TcpListener::bind(at)?);
+        let result = self.run_in_sandbox(id, || {
+            let addr = (RESOLVER.address, RESOLVER.port);
+            let (udp, tcp) = (UdpSocket::bind(addr)?, TcpListener::bind(addr)?);
             udp.set_nonblocking(true)?;
             tcp.set_nonblocking(true)?;
             std::io::Result::Ok((udp, tcp))
         });
-        made.await?.context(|| format!("listen for names in sandbox {id}"))
+        result.await?.context(|| format!("listen for names in sandbox {id}"))
     }
 
     /// Opens a socket that connections of clients to `target` are redirected to, and the container's namespace, from which a
     /// proxy can connect to the program. `target` is the container's address in the ingress network with a port of its program.
     /// Connections of other containers, which use other networks, still reach the program itself.
-    pub async fn proxy_files(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
-        let made = self.run_in_sandbox(id, move || {
+    pub async fn proxy_fds(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
+        let result = self.run_in_sandbox(id, move || {
             let sockets = PROXY_PORTS.rev().map(|port| TcpListener::bind((*target.ip(), port)));
-            let is_taken = |e: &io::Error| e.kind() == io::ErrorKind::AddrInUse;
-            let listener = sockets.into_iter().find(|made| !made.as_ref().is_err_and(is_taken));
+            let is_in_use = |e: &io::Error| e.kind() == io::ErrorKind::AddrInUse;
+            let listener =
+                sockets.into_iter().find(|socket| !socket.as_ref().is_err_and(is_in_use));
             let listener = listener.unwrap_or_else(|| Err(io::ErrorKind::AddrInUse.into()))?;
-            rules::sandbox::redirect(target, listener.local_addr()?.port()).commit_here()?;
+            rules::sandbox::redirect(target, listener.local_addr()?.port())
+                .commit_in_current_ns()?;
             let namespace = File::open("/proc/thread-self/ns/net")?;
             io::Result::Ok([listener.into(), namespace.into()])
         });
-        made.await?.context(|| format!("take connections to {target} in sandbox {id}"))
+        result.await?.context(|| format!("take connections to {target} in sandbox {id}"))
     }
 
     /// Runs `work` on a thread in a container's namespace.
@@ -60,8 +62,8 @@ impl NodeNet {
 
 /// Sets up what every container's namespace has, whatever its networks. It is the namespace of the calling thread.
 pub(super) fn configure_here() -> Result<()> {
-    sysctl::configure_sandbox_here()?;
+    sysctl::configure_current_sandbox()?;
     Batch::default().up("lo").commit_here().context(|| "set lo up".to_owned())?;
-    let rules = rules::sandbox::table(RESOLVER).commit_here();
+    let rules = rules::sandbox::table(RESOLVER).commit_in_current_ns();
     rules.context(|| "set the rules of a sandbox".to_owned())
 }

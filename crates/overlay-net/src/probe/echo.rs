@@ -14,13 +14,13 @@ use crate::kernel::netns::NetNs;
 
 /// A task that echoes packets until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Echo {
+pub(crate) struct EchoServer {
     pub address: Ipv4Addr,
     peers: Arc<Mutex<BTreeSet<IpAddr>>>,
-    _end: DropGuard,
+    _cancel_guard: DropGuard,
 }
 
-impl Echo {
+impl EchoServer {
     /// Echoes packets to `address` in `ns`.
     pub async fn open(ns: &NetNs, address: Ipv4Addr) -> Result<Self> {
         let bind = move || {
@@ -30,10 +30,10 @@ impl Echo {
         };
         let socket = ns.run(bind).await?.and_then(UdpSocket::from_std);
         let socket = socket.context(|| format!("answer probes at {address}"))?;
-        let (peers, end) = (Arc::<Mutex<BTreeSet<_>>>::default(), CancellationToken::new());
-        let work = end.clone().run_until_cancelled_owned(answer(socket, peers.clone()));
+        let (peers, cancel) = (Arc::<Mutex<BTreeSet<_>>>::default(), CancellationToken::new());
+        let work = cancel.clone().run_until_cancelled_owned(serve(socket, peers.clone()));
         tokio::spawn(work);
-        Ok(Self { address, peers, _end: end.drop_guard() })
+        Ok(Self { address, peers, _cancel_guard: cancel.drop_guard() })
     }
 
     /// Sets the nodes that are answered.
@@ -42,11 +42,11 @@ impl Echo {
     }
 }
 
-async fn answer(socket: UdpSocket, peers: Arc<Mutex<BTreeSet<IpAddr>>>) {
+async fn serve(socket: UdpSocket, peers: Arc<Mutex<BTreeSet<IpAddr>>>) {
     let mut packet = vec![0; usize::from(u16::MAX)];
     while let Ok((length, from)) = socket.recv_from(&mut packet).await {
-        let is_known = peers.lock().contains(&from.ip());
-        if is_known {
+        let is_peer = peers.lock().contains(&from.ip());
+        if is_peer {
             // The other node repeats a packet that is not answered.
             let _ = socket.send_to(&packet[..length], from).await;
         }

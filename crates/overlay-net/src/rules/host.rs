@@ -22,9 +22,9 @@ const PORTS: &str = "ports";
 const ADDRESS_PORTS: &str = "ports-of-address";
 /// The longest idle timeout. Without it the host might forget connections before their network does, which has timeouts of its
 /// own.
-const LASTING: &str = "lasting";
+const MAX_IDLE_POLICY: &str = "lasting";
 
-const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.then(INET_PROTO).then(INET_SERVICE);
+const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.concat(INET_PROTO).concat(INET_SERVICE);
 
 const PREROUTING: Hook =
     Hook { kind: "nat", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
@@ -56,17 +56,19 @@ impl HostRules {
             return batch;
         }
         batch.reset_table();
-        batch.timeout(LASTING, IDLE_MAX);
+        batch.timeout(MAX_IDLE_POLICY, IDLE_MAX);
         batch.set(PORTS, PROTOCOL_PORT, Some(ADDRESS_PORT));
         batch.set(ADDRESS_PORTS, ADDRESS_PROTOCOL_PORT, Some(ADDRESS_PORT));
-        let (one, all): (Vec<_>, Vec<_>) = self.ports.iter().partition(|(key, _)| key.0.is_some());
-        batch.add_elements(PORTS, &all.into_iter().map(element).collect::<Vec<_>>());
-        batch.add_elements(ADDRESS_PORTS, &one.into_iter().map(element).collect::<Vec<_>>());
+        let (specific, wildcard): (Vec<_>, Vec<_>) =
+            self.ports.iter().partition(|(key, _)| key.0.is_some());
+        batch.add_elements(PORTS, &wildcard.into_iter().map(element).collect::<Vec<_>>());
+        batch.add_elements(ADDRESS_PORTS, &specific.into_iter().map(element).collect::<Vec<_>>());
         for (chain, hook) in [("prerouting", PREROUTING), ("output", OUTPUT)] {
             batch.chain(chain, Some(hook));
             let to_host = || Rule::new().daddr_is_local();
-            let published =
-                |rule: Rule, map| rule.load_from(map).ct_timeout(LASTING).dnat_to_loaded(true);
+            let published = |rule: Rule, map| {
+                rule.load_from(map).ct_timeout(MAX_IDLE_POLICY).dnat_to_loaded(true)
+            };
             let key = to_host().load_daddr_protocol_dport();
             batch.rule(chain, &published(key, ADDRESS_PORTS));
             // A resolver of the host on 127.0.0.53 keeps its port.
@@ -83,13 +85,13 @@ impl HostRules {
 fn masquerade(batch: &mut Batch) {
     batch.chain("postrouting", Some(POSTROUTING));
     // The host's own connection to its loopback address, redirected to a container.
-    let own = Rule::new().saddr_in(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);
-    batch.rule("postrouting", &own.masquerade());
+    let loopback = Rule::new().saddr_in(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);
+    batch.rule("postrouting", &loopback.masquerade());
     // A container's connection to a published port: the reply must come back through the host.
-    let across = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
-    batch.rule("postrouting", &across.masquerade());
-    let out = Rule::new().saddr_in(uplink::RANGE).oifname_prefix_is_not(UPLINK_PREFIX);
-    batch.rule("postrouting", &out.masquerade());
+    let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
+    batch.rule("postrouting", &between_uplinks.masquerade());
+    let egress = Rule::new().saddr_in(uplink::RANGE).oifname_prefix_is_not(UPLINK_PREFIX);
+    batch.rule("postrouting", &egress.masquerade());
 }
 
 fn element((key, to): (&PortKey, &(Ipv4Addr, u16))) -> Element {

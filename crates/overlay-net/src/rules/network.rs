@@ -13,7 +13,7 @@ use ipnet::Ipv4Net;
 use self::delta::{Delta, SetDelta};
 pub(crate) use self::ingress::UPLINK_ZONE;
 use super::{ADDRESS_PORT, PROTOCOL_PORT, address_port, protocol_port};
-use crate::difference::differences;
+use crate::map_diff::differences;
 use crate::naming::UPLINK_PEER;
 use crate::netfilter::batch::{Batch, Data, DataType, Element, Hook, IPV4_ADDR, VERDICT};
 use crate::netfilter::rule::Rule;
@@ -29,7 +29,7 @@ const HOST: &str = "host";
 /// The set of backends, each as a pair of the same address twice.
 const HAIRPIN: &str = "hairpin";
 
-const ADDRESS_ADDRESS: DataType = IPV4_ADDR.then(IPV4_ADDR);
+const ADDRESS_ADDRESS: DataType = IPV4_ADDR.concat(IPV4_ADDR);
 
 const PREROUTING: Hook =
     Hook { kind: "nat", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
@@ -96,39 +96,39 @@ impl NetworkRules {
         self.base.chains(&mut batch);
         ipv6::replace(&mut batch, self);
         let base = self.base.clone();
-        self.add_difference(&Self { base, ..Self::default() }, &mut batch);
+        self.add_diff(&Self { base, ..Self::default() }, &mut batch);
         batch
     }
 
     /// The transaction that turns the rules of `old` into these.
-    pub fn change(&self, old: &Self) -> Batch {
+    pub fn diff(&self, old: &Self) -> Batch {
         if self.base != old.base {
             return self.replace();
         }
         let mut batch = Batch::new();
-        self.add_difference(old, &mut batch);
+        self.add_diff(old, &mut batch);
         batch
     }
 
-    fn add_difference(&self, old: &Self, batch: &mut Batch) {
+    fn add_diff(&self, old: &Self, batch: &mut Batch) {
         let delta = Delta::between(&old.services, &self.services);
-        change_services(batch, &delta);
-        change_host(batch, &old.host, &self.host);
-        change_hairpin(batch, &delta.backends);
-        ingress::change(batch, old, self);
+        update_services(batch, &delta);
+        update_host_ports(batch, &old.host, &self.host);
+        update_hairpin(batch, &delta.backends);
+        ingress::update(batch, old, self);
         if let Some(subnet) = self.base.ipv6 {
-            ipv6::change(batch, subnet, &delta);
+            ipv6::update(batch, subnet, &delta);
         }
     }
 }
 
 impl Default for Base {
     fn default() -> Self {
-        let nowhere = Ipv4Addr::UNSPECIFIED;
+        let unspecified = Ipv4Addr::UNSPECIFIED;
         Self {
             subnets: vec![],
             ipv6: None,
-            node_address: nowhere,
+            node_address: unspecified,
             uplink: None,
             ingress: None,
             gateway: None,
@@ -208,16 +208,16 @@ impl Backends {
         if let Some(idle) = self.balance.idle {
             batch.rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
         }
-        if let [one] = self.addresses.as_slice() {
-            return batch.rule(chain, &Rule::new().dnat_to(*one, self.port));
+        if let [backend] = self.addresses.as_slice() {
+            return batch.rule(chain, &Rule::new().dnat_to(*backend, self.port));
         }
-        let (map, count) = (batch.numbered(&self.addresses), self.addresses.len());
-        let chosen = match self.balance.policy {
-            Policy::RoundRobin => Rule::new().choose_in_turn(count),
-            Policy::Random => Rule::new().choose_at_random(count),
-            Policy::SourceHash => Rule::new().choose_by_saddr(count),
+        let (map, count) = (batch.indexed_map(&self.addresses), self.addresses.len());
+        let selected = match self.balance.policy {
+            Policy::RoundRobin => Rule::new().select_round_robin(count),
+            Policy::Random => Rule::new().select_random(count),
+            Policy::SourceHash => Rule::new().select_by_saddr(count),
         };
-        batch.rule(chain, &chosen.dnat_to_chosen(map, self.port));
+        batch.rule(chain, &selected.dnat_to_indexed(map, self.port));
         // At the moment when these rules are replaced, the kernel may find the map empty. A client whose packet is dropped
         // repeats it; a rejected one would give up.
         batch.rule(chain, &Rule::new().drop());
@@ -237,7 +237,7 @@ fn clamp_mss(batch: &mut Batch) {
 
 type Services = BTreeMap<Frontend, Backends>;
 
-fn change_services(batch: &mut Batch, delta: &Delta<'_>) {
+fn update_services(batch: &mut Batch, delta: &Delta<'_>) {
     let (removed, added) = (delta.removed(), delta.added());
     delta.timeouts.added.iter().for_each(|idle| batch.timeout(&timeout_name(*idle), *idle));
     for map in [VIPS, INGRESS] {
@@ -247,10 +247,10 @@ fn change_services(batch: &mut Batch, delta: &Delta<'_>) {
         batch.flush_chain(&frontend.chain());
         batch.delete_chain(&frontend.chain());
     }
-    for (frontend, before, now) in &delta.services {
-        let Some(backends) = now else { continue };
+    for (frontend, previous, current) in &delta.services {
+        let Some(backends) = current else { continue };
         let chain = frontend.chain();
-        match before {
+        match previous {
             Some(_) => batch.flush_chain(&chain),
             None => batch.chain(&chain, None),
         }
@@ -263,11 +263,11 @@ fn change_services(batch: &mut Batch, delta: &Delta<'_>) {
 }
 
 fn elements(frontends: &[Frontend], map: &str) -> Vec<Element> {
-    let of_map = frontends.iter().filter(|frontend| frontend.map() == map);
-    of_map.map(|frontend| frontend.element()).collect()
+    let matching = frontends.iter().filter(|frontend| frontend.map() == map);
+    matching.map(|frontend| frontend.element()).collect()
 }
 
-fn change_host(
+fn update_host_ports(
     batch: &mut Batch,
     old: &BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
     new: &BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
@@ -277,13 +277,14 @@ fn change_host(
     };
     let changed = || differences(old, new);
     let removed: Vec<_> =
-        changed().filter_map(|(key, before, _)| Some(element(key, before?))).collect();
-    let added: Vec<_> = changed().filter_map(|(key, _, now)| Some(element(key, now?))).collect();
+        changed().filter_map(|(key, previous, _)| Some(element(key, previous?))).collect();
+    let added: Vec<_> =
+        changed().filter_map(|(key, _, current)| Some(element(key, current?))).collect();
     batch.delete_elements(HOST, &removed);
     batch.add_elements(HOST, &added);
 }
 
-fn change_hairpin(batch: &mut Batch, backends: &SetDelta<Ipv4Addr>) {
+fn update_hairpin(batch: &mut Batch, backends: &SetDelta<Ipv4Addr>) {
     let pair = |address: &Ipv4Addr| -> Element {
         let octets = address.octets();
         ([octets, octets].concat(), Data::None)

@@ -25,13 +25,13 @@ const PREROUTING: Hook =
 pub(crate) struct Resolver {
     pub address: Ipv4Addr,
     /// The port where programs ask.
-    pub asked: u16,
+    pub query_port: u16,
     /// The port where it listens.
     pub port: u16,
 }
 
 /// What a namespace has for its resolver. Nothing else is in the table of a new one.
-pub(crate) fn table(Resolver { address, asked, port }: Resolver) -> Batch {
+pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
     let mut batch = Batch::new();
     batch.new_table();
     for (chain, hook) in [(RESOLVER, INPUT), (TRANSLATION, OUTPUT)] {
@@ -39,8 +39,10 @@ pub(crate) fn table(Resolver { address, asked, port }: Resolver) -> Batch {
         batch.flush_chain(chain);
     }
     // Rules that write into packets would do without tracking, but a user namespace may not have them.
-    for asking in [Rule::new().udp_to(address, asked), Rule::new().tcp_to(address, asked)] {
-        batch.rule(TRANSLATION, &asking.dnat_to(address, Some(port)));
+    for matcher in
+        [Rule::new().udp_to(address, query_port), Rule::new().tcp_to(address, query_port)]
+    {
+        batch.rule(TRANSLATION, &matcher.dnat_to(address, Some(port)));
     }
     let query = || Rule::new().udp_to(address, port);
     batch.rule(RESOLVER, &query().has_socket().accept());

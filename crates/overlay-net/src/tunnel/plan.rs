@@ -1,30 +1,35 @@
-//! What `swarmd-tunnel` should have, by the tables of networks, the cluster's secrets and the nodes' keys. Pure.
+//! What `swarmd-wireguard` should have, by the tables of networks, the cluster's secrets and the nodes' keys. Pure.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_tunnel::keyring::{Keyring, OwnKey, Secret, shared_key};
-use swarm_tunnel::protocol;
+use swarm_wireguard::keyring::{Keyring, OwnKey, Secret, shared_key};
+use swarm_wireguard::protocol;
 
 use super::{LocalEndpoint, Mesh, MeshPeer, mesh_port};
 use crate::naming;
 use crate::table::{NetworkTable, Peer};
 
 /// The tunnels to the other nodes at the time `now`, in seconds since 1970.
-pub(super) fn mesh(local: LocalEndpoint, mesh: &Mesh, ring: &Keyring, now: u64) -> protocol::Mesh {
+pub(super) fn mesh(
+    local: LocalEndpoint,
+    mesh: &Mesh,
+    keyring: &Keyring,
+    now: u64,
+) -> protocol::Mesh {
     let port = mesh_port(local.vxlan_port);
     let peer = |peer: &MeshPeer| protocol::Peer {
         id: peer.id.clone(),
         address: peer.underlay,
         port,
-        key_pairs: key_pairs(&mesh.secrets, ring, peer, now),
+        key_pairs: key_pairs(&mesh.secrets, keyring, peer, now),
     };
     protocol::Mesh {
         port,
         address: local.address,
         vxlan_port: local.vxlan_port,
-        keys: ring.keys.iter().map(|key| key.private.clone()).collect(),
+        keys: keyring.keys.iter().map(|key| key.private.clone()).collect(),
         peers: mesh.peers.iter().map(peer).collect(),
     }
 }
@@ -33,31 +38,31 @@ pub(super) fn mesh(local: LocalEndpoint, mesh: &Mesh, ring: &Keyring, now: u64) 
 /// key of the other.
 fn key_pairs(
     secrets: &[Secret],
-    ring: &Keyring,
+    keyring: &Keyring,
     peer: &MeshPeer,
     now: u64,
 ) -> Vec<protocol::KeyPair> {
     let mut pairs = Vec::new();
-    for own in ring.keys.iter().map(OwnKey::node_key) {
+    for local in keyring.keys.iter().map(OwnKey::node_key) {
         for other in &peer.keys {
-            let Some(shared_key) = shared_key(secrets, own, *other) else { continue };
-            let pair = protocol::KeyPair { own: own.public, peer: other.public, shared_key };
-            let epochs = (own.epoch.min(other.epoch), own.epoch.max(other.epoch));
+            let Some(shared_key) = shared_key(secrets, local, *other) else { continue };
+            let pair = protocol::KeyPair { local: local.public, peer: other.public, shared_key };
+            let epochs = (local.epoch.min(other.epoch), local.epoch.max(other.epoch));
             pairs.push((epochs, pair));
         }
     }
     pairs.sort_by_key(|(epochs, _)| Reverse(*epochs));
-    let newest = ring.keys.first().map(|key| (key.epoch, key.epoch));
-    if ring.is_distributed(now) && pairs.first().map(|(epochs, _)| *epochs) == newest {
+    let newest = keyring.keys.first().map(|key| (key.epoch, key.epoch));
+    if keyring.is_distributed(now) && pairs.first().map(|(epochs, _)| *epochs) == newest {
         pairs.truncate(1);
     }
     pairs.into_iter().map(|(_, pair)| pair).collect()
 }
 
-/// What `swarmd-tunnel` needs of a network's table.
+/// What `swarmd-wireguard` needs of a network's table.
 pub(super) fn network(table: &NetworkTable) -> protocol::Network {
-    let both = |address| {
-        let ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.address_of(address)));
+    let dual_stack = |address| {
+        let ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.derive_address(address)));
         std::iter::once(IpAddr::V4(address)).chain(ipv6)
     };
     // Containers by the address of their node.
@@ -66,17 +71,17 @@ pub(super) fn network(table: &NetworkTable) -> protocol::Network {
         containers.entry(endpoint.node_address).or_default().push(endpoint.address);
     }
     let member = |peer: &Peer| {
-        let there = containers.get(&peer.node_address).into_iter().flatten().copied();
-        let all = std::iter::once(peer.node_address).chain(there);
+        let node_containers = containers.get(&peer.node_address).into_iter().flatten().copied();
+        let addresses = std::iter::once(peer.node_address).chain(node_containers);
         protocol::Member {
             node: peer.id.clone(),
             mac: naming::node_mac(peer.node_address),
-            addresses: all.flat_map(both).collect(),
+            addresses: addresses.flat_map(dual_stack).collect(),
         }
     };
     protocol::Network {
         vni: table.vni,
-        gateways: both(table.gateway).collect(),
+        gateways: dual_stack(table.gateway).collect(),
         transit: table.ingress,
         members: table.peers.iter().map(member).collect(),
     }

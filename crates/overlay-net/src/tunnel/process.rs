@@ -1,12 +1,12 @@
-//! Compares what `swarmd-tunnel` has with what it should have, by digests, and sends it what differs. All calls block.
+//! Compares what `swarmd-wireguard` has with what it should have, by digests, and sends it what differs. All calls block.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use swarm_tunnel::protocol::{self, Request, Status, VERSION, digest};
+use swarm_wireguard::protocol::{self, Request, Status, VERSION, digest};
 
-use super::connection::{Connection, Program};
+use super::connection::{Connection, Launcher};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::kernel::tap;
@@ -14,13 +14,13 @@ use crate::naming;
 
 /// How long a process of another version goes on if this daemon does not know all of its networks yet. Its successor has only the
 /// networks that this daemon knows, and some of them may never be applied.
-const HANDOVER: Duration = Duration::from_secs(10);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The process, and what it should have.
 #[derive(Debug)]
 pub(crate) struct Process {
     connection: Connection,
-    begun: Instant,
+    started_at: Instant,
     /// With its digest. None until a manager has sent the other nodes.
     mesh: Option<(u64, protocol::Mesh)>,
     /// By VNI. None in place of a network that an earlier daemon has left and that was not applied yet.
@@ -37,10 +37,10 @@ struct Network {
 
 impl Process {
     /// `adopted` has the VNIs of the networks that an earlier daemon has left.
-    pub fn new(program: Program, adopted: Vec<u32>) -> Self {
-        let networks = adopted.into_iter().map(|vni| (vni, None)).collect();
-        let connection = Connection::new(program);
-        Self { connection, begun: Instant::now(), mesh: None, networks }
+    pub fn new(launcher: Launcher, restored: Vec<u32>) -> Self {
+        let networks = restored.into_iter().map(|vni| (vni, None)).collect();
+        let connection = Connection::new(launcher);
+        Self { connection, started_at: Instant::now(), mesh: None, networks }
     }
 
     pub fn set_mesh(&mut self, mesh: protocol::Mesh) -> Result<()> {
@@ -54,7 +54,7 @@ impl Process {
         self.reconcile().map(drop)
     }
 
-    pub fn forget(&mut self, vni: u32) -> Result<()> {
+    pub fn remove_network(&mut self, vni: u32) -> Result<()> {
         self.networks.remove(&vni);
         self.reconcile().map(drop)
     }
@@ -65,52 +65,54 @@ impl Process {
             return self.connection.stop().map(|()| None);
         }
         let was_open = self.connection.is_open();
-        let reconciled = match self.send_differences() {
+        let result = match self.send_differences() {
             // The process has ended since the last request. Now a new one is started.
             Err(_) if was_open && !self.connection.is_open() => self.send_differences(),
-            reconciled => reconciled,
+            result => result,
         };
-        reconciled.map(Some)
+        result.map(Some)
     }
 
     fn send_differences(&mut self) -> Result<Status> {
-        let mut status = self.connection.ask(&Request::Status, None)?;
+        let mut status = self.connection.request(&Request::Status, None)?;
         if status.version != VERSION {
-            let is_known = self.networks.values().all(Option::is_some);
-            if self.mesh.is_none() || (!is_known && self.begun.elapsed() < HANDOVER) {
+            let all_applied = self.networks.values().all(Option::is_some);
+            if self.mesh.is_none() || (!all_applied && self.started_at.elapsed() < HANDOVER_TIMEOUT)
+            {
                 return Ok(status);
             }
             tracing::info!(
                 old = status.version,
                 new = VERSION,
-                "replacing swarmd-tunnel by another version"
+                "replacing swarmd-wireguard by another version"
             );
             self.connection.stop()?;
-            status = self.connection.ask(&Request::Status, None)?;
+            status = self.connection.request(&Request::Status, None)?;
         }
         if let Some((digest, mesh)) = &self.mesh
             && status.mesh != *digest
         {
-            status = self.connection.ask(&Request::Mesh(mesh.clone()), None)?;
+            status = self.connection.request(&Request::Mesh(mesh.clone()), None)?;
         }
-        let has = status.networks.clone();
+        let current = status.networks.clone();
         for (vni, network) in &self.networks {
             let Some(network) = network else { continue };
-            let has = has.get(vni).cloned().unwrap_or_default();
-            if has.digest != network.digest {
-                status = self.connection.ask(&Request::Network(network.table.clone()), None)?;
+            let current = current.get(vni).cloned().unwrap_or_default();
+            if current.digest != network.digest {
+                status = self.connection.request(&Request::Network(network.table.clone()), None)?;
             }
             let (vni, (device, ns)) = (*vni, &network.device);
-            if has.device != *device {
+            if current.device != *device {
                 let name = naming::vxlan(vni);
-                let what = format!("open link {name}");
-                let file = ns.run_blocking(move || tap::open_here(&name))?.context(|| what)?;
+                let operation = format!("open link {name}");
+                let file =
+                    ns.run_blocking(move || tap::open_or_create(&name))?.context(|| operation)?;
                 let request = Request::Tap { vni, device: *device };
-                status = self.connection.ask(&request, Some(file.as_fd()))?;
+                status = self.connection.request(&request, Some(file.as_fd()))?;
             }
         }
-        for vni in has.keys().filter(|vni| !self.networks.contains_key(vni)) {
-            status = self.connection.ask(&Request::Forget { vni: *vni }, None)?;
+        for vni in current.keys().filter(|vni| !self.networks.contains_key(vni)) {
+            status = self.connection.request(&Request::RemoveNetwork { vni: *vni }, None)?;
         }
         Ok(status)
     }
@@ -128,50 +130,50 @@ mod tests {
     use super::*;
 
     /// A process of an earlier version, which notes that it was told to end, and does.
-    fn earlier(dir: &Path) -> Arc<AtomicBool> {
+    fn spawn_old_version(dir: &Path) -> Arc<AtomicBool> {
         let path = dir.join("control.sock");
         let listener = UnixListener::bind(&path).unwrap();
-        let ended = Arc::<AtomicBool>::default();
-        let told = ended.clone();
-        let converse = move |mut stream: UnixStream| {
+        let stopped = Arc::<AtomicBool>::default();
+        let stop_flag = stopped.clone();
+        let serve_connection = move |mut stream: UnixStream| {
             let mut length = [0; 4];
             while stream.read_exact(&mut length).is_ok() {
                 let mut request = vec![0; u32::from_be_bytes(length) as usize];
                 stream.read_exact(&mut request).unwrap();
                 if request == b"\"Stop\"" {
                     std::fs::remove_file(&path).unwrap();
-                    told.store(true, Ordering::SeqCst);
+                    stop_flag.store(true, Ordering::SeqCst);
                 }
                 let status = Status { version: VERSION - 1, ..Status::default() };
-                let answer = serde_json::to_vec(&status).unwrap();
-                stream.write_all(&(answer.len() as u32).to_be_bytes()).unwrap();
-                stream.write_all(&answer).unwrap();
-                if told.load(Ordering::SeqCst) {
+                let response = serde_json::to_vec(&status).unwrap();
+                stream.write_all(&(response.len() as u32).to_be_bytes()).unwrap();
+                stream.write_all(&response).unwrap();
+                if stop_flag.load(Ordering::SeqCst) {
                     return;
                 }
             }
         };
         std::thread::spawn(move || {
             while let Ok((stream, _)) = listener.accept() {
-                let converse = converse.clone();
-                std::thread::spawn(move || converse(stream));
+                let serve_connection = serve_connection.clone();
+                std::thread::spawn(move || serve_connection(stream));
             }
         });
-        ended
+        stopped
     }
 
     #[test]
-    fn an_earlier_process_goes_on_until_all_that_it_carries_is_known() {
+    fn old_version_runs_until_all_networks_are_applied() {
         let dir = tempfile::tempdir().unwrap();
-        let ended = earlier(dir.path());
+        let stopped = spawn_old_version(dir.path());
         let host = NetNs::current().unwrap();
-        let program = Program {
+        let launcher = Launcher {
             command: vec![],
             dir: dir.path().to_owned(),
             host: host.clone(),
-            ended: Arc::default(),
+            exited: Arc::default(),
         };
-        let mut process = Process::new(program, vec![1, 2]);
+        let mut process = Process::new(launcher, vec![1, 2]);
         let (address, keys, peers) = (Ipv4Addr::LOCALHOST, vec![], vec![]);
         process
             .set_mesh(protocol::Mesh { port: 4790, address, vxlan_port: 4789, keys, peers })
@@ -179,9 +181,9 @@ mod tests {
         let network =
             |vni| protocol::Network { vni, gateways: vec![], transit: false, members: vec![] };
         process.set_network(network(1), (5, host.clone())).unwrap();
-        assert!(!ended.load(Ordering::SeqCst), "it was ended though a network is not known yet");
+        assert!(!stopped.load(Ordering::SeqCst), "it was ended though a network is not known yet");
         // There is no program that could follow it.
         process.set_network(network(2), (6, host)).unwrap_err();
-        assert!(ended.load(Ordering::SeqCst));
+        assert!(stopped.load(Ordering::SeqCst));
     }
 }

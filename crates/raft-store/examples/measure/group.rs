@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// A leader must be found, and a write accepted, within this time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One process; killed and reaped when dropped.
 pub struct Member {
@@ -29,17 +29,17 @@ impl Member {
         let stdin = process.stdin.take().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
         let mut member = Self { process, stdin, stdout, id };
-        assert_eq!(member.answer(), "ready");
+        assert_eq!(member.read_response(), "ready");
         member
     }
 
     /// One command and its answer.
-    pub fn ask(&mut self, command: &str) -> String {
+    pub fn call(&mut self, command: &str) -> String {
         writeln!(self.stdin, "{command}").unwrap();
-        self.answer()
+        self.read_response()
     }
 
-    fn answer(&mut self) -> String {
+    fn read_response(&mut self) -> String {
         let mut line = String::new();
         self.stdout.read_line(&mut line).unwrap();
         assert!(!line.is_empty(), "member {} has died", self.id);
@@ -76,32 +76,32 @@ impl Group {
         for id in 1..=count as u64 {
             group.restart(id);
             if id == 1 {
-                assert_eq!(group.members[0].ask("bootstrap"), "ok");
+                assert_eq!(group.members[0].call("bootstrap"), "ok");
                 continue;
             }
             let addr = group.addrs[id as usize - 1].clone();
-            assert_eq!(group.members[id as usize - 1].ask("prepare"), "ok");
-            assert_eq!(group.members[0].ask(&format!("add {id} {addr}")), "ok");
+            assert_eq!(group.members[id as usize - 1].call("prepare"), "ok");
+            assert_eq!(group.members[0].call(&format!("add {id} {addr}")), "ok");
         }
         group
     }
 
     pub fn leader(&mut self) -> &mut Member {
-        let id = self.settle();
+        let id = self.wait_for_leader();
         self.members.iter_mut().find(|member| member.id == id).unwrap()
     }
 
     /// Waits until all agree on who leads.
-    pub fn settle(&mut self) -> u64 {
+    pub fn wait_for_leader(&mut self) -> u64 {
         let start = Instant::now();
         loop {
-            let leaders: Vec<String> = self.members.iter_mut().map(|m| m.ask("leader")).collect();
+            let leaders: Vec<String> = self.members.iter_mut().map(|m| m.call("leader")).collect();
             if leaders.iter().all(|leader| *leader == leaders[0])
                 && let Ok(id) = leaders[0].parse()
             {
                 return id;
             }
-            assert!(start.elapsed() < PATIENCE, "no leader: {leaders:?}");
+            assert!(start.elapsed() < LEADER_TIMEOUT, "no leader: {leaders:?}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -119,17 +119,17 @@ impl Group {
 
     /// How long after the kill one of the others has acknowledged a write.
     pub fn kill_and_write(&mut self, leader: u64, round: u64) -> Duration {
-        let at = self.members.iter().position(|member| member.id == leader).unwrap();
-        let mut dead = self.members.remove(at);
+        let index = self.members.iter().position(|member| member.id == leader).unwrap();
+        let mut killed = self.members.remove(index);
         let start = Instant::now();
-        dead.process.kill().unwrap();
+        killed.process.kill().unwrap();
         for attempt in 0.. {
             for member in &mut self.members {
-                if member.ask(&format!("write f{round}-{attempt}-{}", member.id)) == "ok" {
+                if member.call(&format!("write f{round}-{attempt}-{}", member.id)) == "ok" {
                     return start.elapsed();
                 }
             }
-            assert!(start.elapsed() < PATIENCE, "no write was accepted");
+            assert!(start.elapsed() < LEADER_TIMEOUT, "no write was accepted");
             std::thread::sleep(Duration::from_millis(5));
         }
         unreachable!("attempts do not end")

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use swarm_api::{Annotations, ContainerSpec, Task, TaskSpec, TaskStatus};
 use swarm_raft_store::{Store, StoreError, Transaction};
 
-use crate::figure;
+use crate::print_metric;
 
 /// Writers that fill a store.
 const WRITERS: usize = 256;
@@ -36,43 +36,50 @@ pub fn task(id: String, slot: u64) -> Task {
 
 /// Each of `clients` creates one task after the other. Writes per second, p50 and p99 in
 /// milliseconds, log entries per second.
-pub async fn load(store: &Store, clients: usize, lasts: Duration) -> String {
+pub async fn load(store: &Store, clients: usize, duration: Duration) -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let (start, first) = (Instant::now(), store.view().version());
-    let mut running = tokio::task::JoinSet::new();
+    let mut workers = tokio::task::JoinSet::new();
     for _ in 0..clients {
         let store = store.clone();
-        running.spawn(async move {
-            let mut took = Vec::new();
-            while start.elapsed() < lasts {
+        workers.spawn(async move {
+            let mut latencies = Vec::new();
+            while start.elapsed() < duration {
                 let n = NEXT.fetch_add(1, Ordering::Relaxed);
                 let mut new = Some(task(format!("t{n:012}"), n as u64));
-                let began = Instant::now();
+                let started = Instant::now();
                 let create = |tx: &mut Transaction| {
                     let new = new.take().unwrap_or_else(|| task(format!("t{n:012}"), n as u64));
                     tx.create(new)
                 };
                 store.transact(1, create).await.unwrap();
-                took.push(began.elapsed());
+                latencies.push(started.elapsed());
             }
-            took
+            latencies
         });
     }
-    let mut took: Vec<Duration> = running.join_all().await.concat();
-    took.sort();
+    let mut latencies: Vec<Duration> = workers.join_all().await.concat();
+    latencies.sort();
     let seconds = start.elapsed().as_secs_f64();
-    let at = |percent: usize| took[(took.len() - 1) * percent / 100].as_secs_f64() * 1e3;
+    let percentile =
+        |percent: usize| latencies[(latencies.len() - 1) * percent / 100].as_secs_f64() * 1e3;
     let entries = store.view().version() - first;
-    format!("{} {} {} {}", took.len() as f64 / seconds, at(50), at(99), entries as f64 / seconds)
+    format!(
+        "{} {} {} {}",
+        latencies.len() as f64 / seconds,
+        percentile(50),
+        percentile(99),
+        entries as f64 / seconds
+    )
 }
 
 /// Writes `writes` times, so that `tasks` are there in the end. The version then.
 pub async fn fill(store: &Store, tasks: usize, writes: usize) -> String {
     let next = Arc::new(AtomicUsize::new(0));
-    let mut running = tokio::task::JoinSet::new();
+    let mut workers = tokio::task::JoinSet::new();
     for _ in 0..WRITERS {
         let (store, next) = (store.clone(), Arc::clone(&next));
-        running.spawn(async move {
+        workers.spawn(async move {
             loop {
                 let n = next.fetch_add(1, Ordering::Relaxed);
                 if n >= writes {
@@ -90,15 +97,15 @@ pub async fn fill(store: &Store, tasks: usize, writes: usize) -> String {
             }
         });
     }
-    running.join_all().await;
+    workers.join_all().await;
     store.view().version().to_string()
 }
 
-fn add(store: &Store, first: u64, count: u64, runtime: &tokio::runtime::Runtime) {
-    let add = |tx: &mut Transaction| {
+fn create_tasks(store: &Store, first: u64, count: u64, runtime: &tokio::runtime::Runtime) {
+    let create = |tx: &mut Transaction| {
         (first..first + count).try_for_each(|n| tx.create(task(format!("t{n:023}"), n)))
     };
-    runtime.block_on(store.transact::<_, StoreError>(1, add)).unwrap();
+    runtime.block_on(store.transact::<_, StoreError>(1, create)).unwrap();
 }
 
 /// Objects per second that one store takes in, 500 per transaction.
@@ -106,13 +113,13 @@ pub fn apply() {
     const TASKS: u64 = 300_000;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (store, start) = (Store::standalone(), Instant::now());
-    (0..TASKS).step_by(500).for_each(|first| add(&store, first, 500, &runtime));
+    (0..TASKS).step_by(500).for_each(|first| create_tasks(&store, first, 500, &runtime));
     let rate = TASKS as f64 / start.elapsed().as_secs_f64();
-    figure("objects decided and applied, 500 per transaction", "/s", &[rate]);
+    print_metric("objects decided and applied, 500 per transaction", "/s", &[rate]);
 }
 
 /// Memory of this process, bytes.
-fn resident() -> f64 {
+fn resident_bytes() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|l| l.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap() * 1024.0
@@ -122,8 +129,8 @@ fn resident() -> f64 {
 pub fn memory() {
     const TASKS: u64 = 100_000;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (store, before) = (Store::standalone(), resident());
-    (0..TASKS).step_by(500).for_each(|first| add(&store, first, 500, &runtime));
-    let each = (resident() - before) / TASKS as f64;
-    figure("memory of a stored task", "bytes", &[each]);
+    let (store, before) = (Store::standalone(), resident_bytes());
+    (0..TASKS).step_by(500).for_each(|first| create_tasks(&store, first, 500, &runtime));
+    let bytes_per_task = (resident_bytes() - before) / TASKS as f64;
+    print_metric("memory of a stored task", "bytes", &[bytes_per_task]);
 }

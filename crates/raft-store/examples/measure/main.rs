@@ -18,36 +18,36 @@ use std::time::{Duration, Instant};
 use group::Group;
 
 /// How long each load lasts.
-const RUN: Duration = Duration::from_secs(4);
+const RUN_DURATION: Duration = Duration::from_secs(4);
 const CLIENTS: [usize; 3] = [1, 16, 256];
 /// How often the leader is killed.
-const KILLS: u64 = 100;
+const LEADER_KILLS: u64 = 100;
 /// Stored, and written, before a replica is opened again.
-const REOPEN: (usize, usize) = (100_000, 1_000_000);
+const REOPEN_LOAD: (usize, usize) = (100_000, 1_000_000);
 
 /// Removed also when a measurement fails.
-struct Folder(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Folder {
+impl ScratchDir {
     fn new(path: &Path) -> Self {
         std::fs::create_dir_all(path).unwrap();
         Self(path.to_owned())
     }
 }
 
-impl Drop for Folder {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-fn figure(name: &str, unit: &str, values: &[f64]) {
+fn print_metric(name: &str, unit: &str, values: &[f64]) {
     let values: Vec<String> = values.iter().map(|v| format!("{v:.3}")).collect();
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
 /// Appends of 256 bytes, each on disk before the next, per second.
-fn raw_syncs(dir: &Path) -> f64 {
+fn raw_sync_rate(dir: &Path) -> f64 {
     let mut file = std::fs::File::create(dir.join("raw")).unwrap();
     let (start, mut count) = (Instant::now(), 0);
     while start.elapsed() < Duration::from_secs(1) {
@@ -58,92 +58,113 @@ fn raw_syncs(dir: &Path) -> f64 {
     f64::from(count) / start.elapsed().as_secs_f64()
 }
 
-fn numbers<const N: usize>(answer: &str) -> [f64; N] {
-    let numbers: Vec<f64> = answer.split(' ').map(|n| n.parse().unwrap()).collect();
+fn parse_numbers<const N: usize>(response: &str) -> [f64; N] {
+    let numbers: Vec<f64> = response.split(' ').map(|n| n.parse().unwrap()).collect();
     numbers.try_into().unwrap()
 }
 
-fn writes(dir: &Path) {
+fn bench_writes(dir: &Path) {
     for managers in [1, 3] {
         for clients in CLIENTS {
-            let folder = Folder::new(&dir.join(format!("writes-{managers}-{clients}")));
-            let mut group = Group::start(&folder.0, managers);
-            let before = raw_syncs(&folder.0);
-            let answer = group.leader().ask(&format!("load {clients} {}", RUN.as_millis()));
-            let raw = f64::midpoint(before, raw_syncs(&folder.0));
-            let [rate, p50, p99, commands] = numbers(&answer);
+            let scratch = ScratchDir::new(&dir.join(format!("writes-{managers}-{clients}")));
+            let mut group = Group::start(&scratch.0, managers);
+            let before = raw_sync_rate(&scratch.0);
+            let response =
+                group.leader().call(&format!("load {clients} {}", RUN_DURATION.as_millis()));
+            let raw = f64::midpoint(before, raw_sync_rate(&scratch.0));
+            let [rate, p50, p99, commands] = parse_numbers(&response);
             let name = format!("{clients} clients, {managers} managers");
-            figure(&format!("{name}: durable writes"), "/s", &[rate]);
-            figure(&format!("{name}: p50"), "ms", &[p50]);
-            figure(&format!("{name}: p99"), "ms", &[p99]);
-            figure(&format!("{name}: writes per log entry"), "", &[rate / commands]);
-            figure(&format!("{name}: raw fdatasync"), "/s", &[raw]);
-            figure(&format!("{name}: times raw fdatasync"), "x", &[rate / raw]);
+            print_metric(&format!("{name}: durable writes"), "/s", &[rate]);
+            print_metric(&format!("{name}: p50"), "ms", &[p50]);
+            print_metric(&format!("{name}: p99"), "ms", &[p99]);
+            print_metric(&format!("{name}: writes per log entry"), "", &[rate / commands]);
+            print_metric(&format!("{name}: raw fdatasync"), "/s", &[raw]);
+            print_metric(&format!("{name}: times raw fdatasync"), "x", &[rate / raw]);
         }
     }
 }
 
-fn failover(dir: &Path) {
-    let folder = Folder::new(&dir.join("failover"));
-    let mut group = Group::start(&folder.0, 3);
-    let mut took = Vec::new();
-    for round in 0..KILLS {
-        let leader = group.settle();
+fn bench_failover(dir: &Path) {
+    let scratch = ScratchDir::new(&dir.join("failover"));
+    let mut group = Group::start(&scratch.0, 3);
+    let mut latencies = Vec::new();
+    for round in 0..LEADER_KILLS {
+        let leader = group.wait_for_leader();
         // Between heartbeats at another moment each time.
         std::thread::sleep(Duration::from_millis(300 + round * 37 % 150));
-        took.push(group.kill_and_write(leader, round).as_secs_f64());
+        latencies.push(group.kill_and_write(leader, round).as_secs_f64());
         group.restart(leader);
     }
-    took.sort_by(f64::total_cmp);
-    let at = |percent: usize| took[(took.len() - 1) * percent / 100];
-    figure(&format!("next write after {KILLS} kills of the leader: p50"), "s", &[at(50)]);
-    figure(&format!("next write after {KILLS} kills of the leader: p99"), "s", &[at(99)]);
-    figure(&format!("next write after {KILLS} kills of the leader: most"), "s", &[at(100)]);
+    latencies.sort_by(f64::total_cmp);
+    let percentile = |percent: usize| latencies[(latencies.len() - 1) * percent / 100];
+    print_metric(
+        &format!("next write after {LEADER_KILLS} kills of the leader: p50"),
+        "s",
+        &[percentile(50)],
+    );
+    print_metric(
+        &format!("next write after {LEADER_KILLS} kills of the leader: p99"),
+        "s",
+        &[percentile(99)],
+    );
+    print_metric(
+        &format!("next write after {LEADER_KILLS} kills of the leader: most"),
+        "s",
+        &[percentile(100)],
+    );
 }
 
-fn reopen(dir: &Path) {
-    let folder = Folder::new(&dir.join("reopen"));
-    let mut group = Group::start(&folder.0, 1);
-    let (tasks, writes) = REOPEN;
-    let version = group.leader().ask(&format!("fill {tasks} {writes}"));
-    figure("written before the reopening: log entries", "", &[version.parse().unwrap()]);
-    let bytes: u64 = std::fs::read_dir(folder.0.join("m1"))
+fn bench_reopen(dir: &Path) {
+    let scratch = ScratchDir::new(&dir.join("reopen"));
+    let mut group = Group::start(&scratch.0, 1);
+    let (tasks, writes) = REOPEN_LOAD;
+    let version = group.leader().call(&format!("fill {tasks} {writes}"));
+    print_metric("written before the reopening: log entries", "", &[version.parse().unwrap()]);
+    let bytes: u64 = std::fs::read_dir(scratch.0.join("m1"))
         .unwrap()
         .map(|file| file.unwrap().metadata().unwrap().len())
         .sum();
-    figure(&format!("disk of {tasks} tasks after {writes} writes"), "MB", &[bytes as f64 / 1e6]);
+    print_metric(
+        &format!("disk of {tasks} tasks after {writes} writes"),
+        "MB",
+        &[bytes as f64 / 1e6],
+    );
     group.kill(1);
     group.restart(1);
-    let answer = group.leader().ask("opened");
-    let [seconds, found] = numbers(&answer);
-    assert_eq!(found, tasks as f64, "tasks found after the kill");
-    figure(&format!("reopen {tasks} tasks after {writes} writes and a kill"), "s", &[seconds]);
+    let response = group.leader().call("opened");
+    let [seconds, count] = parse_numbers(&response);
+    assert_eq!(count, tasks as f64, "tasks found after the kill");
+    print_metric(
+        &format!("reopen {tasks} tasks after {writes} writes and a kill"),
+        "s",
+        &[seconds],
+    );
 }
 
-fn parent(dir: &Path, chosen: &[String]) {
-    let folder = Folder::new(dir);
-    let wanted = |name: &str| chosen.is_empty() || chosen.iter().any(|c| c == name);
-    if wanted("writes") {
-        writes(&folder.0);
+fn run_benchmarks(dir: &Path, selected: &[String]) {
+    let scratch = ScratchDir::new(dir);
+    let is_selected = |name: &str| selected.is_empty() || selected.iter().any(|c| c == name);
+    if is_selected("writes") {
+        bench_writes(&scratch.0);
     }
-    if wanted("tables") {
+    if is_selected("tables") {
         // First: later on freed memory would be used again, and not be seen.
         load::memory();
         load::apply();
     }
-    if wanted("reopen") {
-        reopen(&folder.0);
+    if is_selected("reopen") {
+        bench_reopen(&scratch.0);
     }
-    if wanted("failover") {
-        failover(&folder.0);
+    if is_selected("failover") {
+        bench_failover(&scratch.0);
     }
 }
 
 fn main() {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match words.split_first() {
-        Some((verb, rest)) if verb == "member" => member::run(rest),
-        Some((dir, chosen)) => parent(Path::new(dir), chosen),
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match args.split_first() {
+        Some((command, rest)) if command == "member" => member::run(rest),
+        Some((dir, selected)) => run_benchmarks(Path::new(dir), selected),
         None => println!("usage: measure FOLDER [writes|failover|reopen|tables]…"),
     }
 }

@@ -12,7 +12,7 @@ use swarm_raft_store::{Member, Replica, ReplicaConfig};
 use crate::load;
 use crate::tcp::{self, Tcp};
 
-struct Running {
+struct MemberProcess {
     replica: Replica,
     id: u64,
     started: Instant,
@@ -20,8 +20,8 @@ struct Running {
 
 /// `ID ADDRESS FOLDER`
 #[tokio::main]
-pub async fn run(words: &[String]) {
-    let [id, addr, dir] = <&[String; 3]>::try_from(words).unwrap();
+pub async fn run(args: &[String]) {
+    let [id, addr, dir] = <&[String; 3]>::try_from(args).unwrap();
     let id: u64 = id.parse().unwrap();
     let started = Instant::now();
     let config = ReplicaConfig::new(Path::new(dir), format!("m{id}"), addr.clone(), [7; 32]);
@@ -33,60 +33,61 @@ pub async fn run(words: &[String]) {
         let read = std::io::stdin().lock().lines().map_while(Result::ok);
         read.take_while(|line| lines.blocking_send(line.clone()).is_ok()).for_each(drop);
     });
-    let running = Running { replica, id, started };
-    say("ready");
+    let process = MemberProcess { replica, id, started };
+    respond("ready");
     while let Some(line) = commands.recv().await {
-        say(&running.carry_out(&line.split(' ').collect::<Vec<_>>()).await);
+        respond(&process.execute(&line.split(' ').collect::<Vec<_>>()).await);
     }
 }
 
-fn say(line: &str) {
+fn respond(line: &str) {
     println!("{line}");
     std::io::stdout().flush().unwrap();
 }
 
-fn told<E: std::fmt::Display>(result: Result<(), E>) -> String {
+fn format_result<E: std::fmt::Display>(result: Result<(), E>) -> String {
     result.map_or_else(|error| format!("no: {error}"), |()| "ok".to_owned())
 }
 
-impl Running {
-    async fn carry_out(&self, words: &[&str]) -> String {
-        let number = |at: usize| words[at].parse::<usize>().unwrap();
+impl MemberProcess {
+    async fn execute(&self, args: &[&str]) -> String {
+        let number = |index: usize| args[index].parse::<usize>().unwrap();
         let store = self.replica.store();
-        match words[0] {
-            "bootstrap" => told(self.replica.bootstrap(self.id).await),
-            "prepare" => told(self.replica.prepare(self.id).await),
+        match args[0] {
+            "bootstrap" => format_result(self.replica.bootstrap(self.id).await),
+            "prepare" => format_result(self.replica.prepare(self.id).await),
             "add" => {
-                let node_id = format!("m{}", words[1]);
-                let raft_id = words[1].parse().unwrap();
-                let member = Member { raft_id, node_id, addr: words[2].to_owned() };
-                told(self.replica.add_member(member).await)
+                let node_id = format!("m{}", args[1]);
+                let raft_id = args[1].parse().unwrap();
+                let member = Member { raft_id, node_id, addr: args[2].to_owned() };
+                format_result(self.replica.add_member(member).await)
             }
             "leader" => {
                 let leader = self.replica.leadership().borrow().leader.clone();
                 leader.map_or_else(|| "none".to_owned(), |l| l.raft_id.to_string())
             }
             "load" => {
-                let millis = Duration::from_millis(words[2].parse().unwrap());
+                let millis = Duration::from_millis(args[2].parse().unwrap());
                 load::load(&store, number(1), millis).await
             }
             "fill" => load::fill(&store, number(1), number(2)).await,
             "write" => {
-                let new = load::task(words[1].to_owned(), 1);
-                told(store.transact(1, |tx| tx.create(new.clone())).await)
+                let new = load::task(args[1].to_owned(), 1);
+                format_result(store.transact(1, |tx| tx.create(new.clone())).await)
             }
-            "opened" => self.opened().await,
-            verb => format!("no: there is no verb {verb}"),
+            "opened" => self.measure_startup().await,
+            command => format!("no: there is no verb {command}"),
         }
     }
 
     /// Seconds from the start until all that was acknowledged before is there, and how many tasks
     /// that is.
-    async fn opened(&self) -> String {
+    async fn measure_startup(&self) -> String {
         let mut leadership = self.replica.leadership();
         leadership.wait_for(|l| l.is_leader).await.unwrap();
         self.replica.read_barrier().await.unwrap();
-        let (took, count) = (self.started.elapsed(), self.replica.store().view().count::<Task>());
-        format!("{} {count}", took.as_secs_f64())
+        let (elapsed, count) =
+            (self.started.elapsed(), self.replica.store().view().count::<Task>());
+        format!("{} {count}", elapsed.as_secs_f64())
     }
 }

@@ -20,7 +20,7 @@ const TRANSFER: u8 = 2;
 const SNAPSHOT: u8 = 3;
 const CHUNK: u8 = 4;
 const END: u8 = 5;
-const ANSWER: u8 = 6;
+const RESPONSE: u8 = 6;
 const FAILURE: u8 = 7;
 
 /// Connections that are not in use, by address.
@@ -36,9 +36,9 @@ async fn send(stream: &mut TcpStream, kind: u8, body: &[u8]) -> io::Result<()> {
 }
 
 async fn receive(stream: &mut TcpStream) -> io::Result<(u8, Vec<u8>)> {
-    let mut head = [0; 5];
-    stream.read_exact(&mut head).await?;
-    let [a, b, c, d, kind] = head;
+    let mut header = [0; 5];
+    stream.read_exact(&mut header).await?;
+    let [a, b, c, d, kind] = header;
     let mut body = vec![0; u32::from_be_bytes([a, b, c, d]) as usize];
     stream.read_exact(&mut body).await?;
     Ok((kind, body))
@@ -60,16 +60,16 @@ impl Tcp {
     }
 
     /// The answer to what was sent. Then the connection is free for another call.
-    async fn answer(
+    async fn read_response(
         &self,
         target: &Member,
         mut stream: TcpStream,
     ) -> Result<Vec<u8>, TransportError> {
-        let answer = receive(&mut stream).await.map_err(|e| unreachable(target, &e))?;
+        let response = receive(&mut stream).await.map_err(|e| unreachable(target, &e))?;
         let mut idle = self.0.lock();
         idle.entry(target.addr.clone()).or_default().push(stream);
-        match answer {
-            (ANSWER, body) => Ok(body),
+        match response {
+            (RESPONSE, body) => Ok(body),
             (_, text) => Err(TransportError::Failed {
                 addr: target.addr.clone(),
                 reason: String::from_utf8_lossy(&text).into_owned(),
@@ -78,10 +78,11 @@ impl Tcp {
     }
 }
 
-type Carried<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
+type ResponseFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
 impl Transport for Tcp {
-    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> Carried<'a> {
+    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> ResponseFuture<'a> {
         let kind = match rpc {
             RaftRpc::Append => APPEND,
             RaftRpc::Vote => VOTE,
@@ -91,11 +92,15 @@ impl Transport for Tcp {
             let failed = |e: io::Error| unreachable(target, &e);
             let mut stream = self.connection(&target.addr).await.map_err(failed)?;
             send(&mut stream, kind, &body).await.map_err(failed)?;
-            self.answer(target, stream).await
+            self.read_response(target, stream).await
         })
     }
 
-    fn install_snapshot<'a>(&'a self, target: &'a Member, mut chunks: ChunkStream) -> Carried<'a> {
+    fn install_snapshot<'a>(
+        &'a self,
+        target: &'a Member,
+        mut chunks: ChunkStream,
+    ) -> ResponseFuture<'a> {
         Box::pin(async move {
             let failed = |e: io::Error| unreachable(target, &e);
             let mut stream = self.connection(&target.addr).await.map_err(failed)?;
@@ -104,7 +109,7 @@ impl Transport for Tcp {
                 send(&mut stream, CHUNK, &chunk?).await.map_err(failed)?;
             }
             send(&mut stream, END, &[]).await.map_err(failed)?;
-            self.answer(target, stream).await
+            self.read_response(target, stream).await
         })
     }
 }
@@ -114,28 +119,28 @@ pub async fn serve(listener: TcpListener, replica: Replica) {
     while let Ok((stream, _)) = listener.accept().await {
         let replica = replica.clone();
         // It ends when the caller closes the connection.
-        tokio::spawn(async move { while_open(stream, &replica).await });
+        tokio::spawn(async move { serve_connection(stream, &replica).await });
     }
 }
 
-async fn while_open(mut stream: TcpStream, replica: &Replica) -> io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, replica: &Replica) -> io::Result<()> {
     stream.set_nodelay(true)?;
     loop {
         let (kind, body) = receive(&mut stream).await?;
-        let answer = match kind {
+        let response = match kind {
             APPEND => replica.handle(RaftRpc::Append, &body).await,
             VOTE => replica.handle(RaftRpc::Vote, &body).await,
             TRANSFER => replica.handle(RaftRpc::TransferLeader, &body).await,
-            _ => snapshot(&mut stream, replica).await?,
+            _ => receive_snapshot(&mut stream, replica).await?,
         };
-        match answer {
-            Ok(body) => send(&mut stream, ANSWER, &body).await?,
+        match response {
+            Ok(body) => send(&mut stream, RESPONSE, &body).await?,
             Err(error) => send(&mut stream, FAILURE, error.to_string().as_bytes()).await?,
         }
     }
 }
 
-async fn snapshot(
+async fn receive_snapshot(
     stream: &mut TcpStream,
     replica: &Replica,
 ) -> io::Result<Result<Vec<u8>, StoreError>> {

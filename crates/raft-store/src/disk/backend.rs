@@ -24,11 +24,11 @@ pub enum Backend {
 
 impl Backend {
     /// Name of its file or folder.
-    pub(crate) fn file(self) -> &'static str {
+    pub(crate) fn file_name(self) -> &'static str {
         match self {
             Backend::Redb => redb::FILE,
             #[cfg(feature = "sled")]
-            Backend::Sled => sled::FOLDER,
+            Backend::Sled => sled::DIR,
         }
     }
 }

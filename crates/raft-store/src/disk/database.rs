@@ -31,17 +31,17 @@ pub(crate) trait LogBackend: Send + Sync {
     /// The path of the file or folder, for messages.
     fn path(&self) -> &Path;
     /// Whether writes that find the disk full wait for room, from now on, or fail.
-    fn wait_when_full(&self, _patient: bool) {}
+    fn set_wait_when_full(&self, _enabled: bool) {}
     /// Whether a write waits for room.
     fn is_waiting(&self) -> bool {
         false
     }
     /// Bytes of the disk that nobody can take from it.
-    fn owned(&self) -> u64 {
+    fn allocated_bytes(&self) -> u64 {
         0
     }
     /// Whether its disk has no room of its own for it: then it has what is free, as all others do.
-    fn reserves_nothing(&self) -> bool {
+    fn preallocation_failed(&self) -> bool {
         false
     }
 }

@@ -36,8 +36,8 @@ impl DataKeys {
     /// From what [`Self::bytes`] gave; `None` if that is no whole number of keys, or no key.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, rest) = bytes.as_chunks::<DATA_KEY_BYTES>();
-        let whole = rest.is_empty() && !keys.is_empty();
-        whole.then(|| Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
+        let is_valid = rest.is_empty() && !keys.is_empty();
+        is_valid.then(|| Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
     }
 
     /// All keys one after the other, newest first, to be kept.
@@ -81,19 +81,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_kept_as_bytes_and_read_again_newest_first() {
+    fn keys_round_trip_newest_first() {
         let keys = DataKeys::from([1; 32]).rotated([2; 32]);
         assert!(keys.is_rotating());
-        let again = DataKeys::from_bytes(&keys.bytes()).unwrap();
-        assert_eq!(again.iter().collect::<Vec<_>>(), [&[2; 32], &[1; 32]]);
-        assert!(!again.clone().newest().is_rotating());
-        assert_eq!(again.newest().iter().collect::<Vec<_>>(), [&[2; 32]]);
+        let decoded = DataKeys::from_bytes(&keys.bytes()).unwrap();
+        assert_eq!(decoded.iter().collect::<Vec<_>>(), [&[2; 32], &[1; 32]]);
+        assert!(!decoded.clone().newest().is_rotating());
+        assert_eq!(decoded.newest().iter().collect::<Vec<_>>(), [&[2; 32]]);
         assert!(DataKeys::from_bytes(&[1; 31]).is_none());
         assert!(DataKeys::from_bytes(&[]).is_none());
     }
 
     #[test]
-    fn no_key_is_shown() {
+    fn debug_output_hides_keys() {
         assert_eq!(format!("{:?}", DataKeys::from([77; 32])), "1 data keys");
     }
 }

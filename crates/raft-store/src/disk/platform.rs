@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_room::{Room, spend, within_reach};
+use swarm_disk::{DiskSpace, with_reserve, writable_bytes};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -23,7 +23,7 @@ use super::simulated::Disk;
 use crate::transport::ChunkStream;
 
 /// Chunks of a snapshot made ahead of the network.
-const CHUNKS_AHEAD: usize = 2;
+const CHUNK_BUFFER: usize = 2;
 
 /// The host, or what stands for it.
 #[derive(Clone, Default)]
@@ -42,8 +42,8 @@ impl Platform {
     pub(crate) fn open_log(&self, kind: Backend, dir: &Path) -> io::Result<Arc<dyn LogBackend>> {
         match self {
             Self::Host => {
-                let at = |e: io::Error| io::Error::other(format!("{}: {e}", dir.display()));
-                std::fs::create_dir_all(dir).map_err(at)?;
+                let with_path = |e: io::Error| io::Error::other(format!("{}: {e}", dir.display()));
+                std::fs::create_dir_all(dir).map_err(with_path)?;
                 backend::open(kind, dir)
             }
             #[cfg(feature = "simulation")]
@@ -68,8 +68,9 @@ impl Platform {
                     write(&mut file)?;
                     file.flush()
                 };
-                let replaced = spend(dir, || swarm_room::replace(&path, 0o600, &mut fill));
-                replaced.map(drop).map_err(|e| at(&path, e))
+                let result =
+                    with_reserve(dir, || swarm_disk::write_atomic_with(&path, 0o600, &mut fill));
+                result.map(drop).map_err(|e| with_path(&path, e))
             }
             #[cfg(feature = "simulation")]
             Self::Simulated(disk, _) => disk.replace(name, write),
@@ -77,20 +78,20 @@ impl Platform {
     }
 
     /// What the disk of `dir` has left.
-    pub(crate) fn room(&self, dir: &Path) -> io::Result<Room> {
+    pub(crate) fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace> {
         match self {
-            Self::Host => Room::of(dir),
+            Self::Host => DiskSpace::measure(dir),
             #[cfg(feature = "simulation")]
-            Self::Simulated(disk, _) => Ok(disk.room()),
+            Self::Simulated(disk, _) => Ok(disk.disk_space()),
         }
     }
 
     /// Bytes that a snapshot in `dir` may have.
-    pub(crate) fn within_reach(&self, dir: &Path) -> io::Result<u64> {
+    pub(crate) fn writable_bytes(&self, dir: &Path) -> io::Result<u64> {
         match self {
-            Self::Host => within_reach(dir),
+            Self::Host => writable_bytes(dir),
             #[cfg(feature = "simulation")]
-            Self::Simulated(disk, _) => Ok(disk.room().free),
+            Self::Simulated(disk, _) => Ok(disk.disk_space().free),
         }
     }
 
@@ -100,7 +101,7 @@ impl Platform {
             Self::Host => match File::open(path) {
                 Ok(file) => Ok(Some(Box::new(BufReader::new(file)))),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(at(path, error)),
+                Err(error) => Err(with_path(path, error)),
             },
             #[cfg(feature = "simulation")]
             Self::Simulated(disk, _) => disk.read(path),
@@ -108,13 +109,13 @@ impl Platform {
     }
 
     /// Sleeps for this time, and wakes as soon as there is a processor.
-    pub(crate) async fn sleep(&self, time: Duration) {
-        let late = match self {
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        let delay = match self {
             Self::Host => Duration::ZERO,
             #[cfg(feature = "simulation")]
-            Self::Simulated(_, processor) => processor.late(),
+            Self::Simulated(_, processor) => processor.wakeup_delay(),
         };
-        tokio::time::sleep(time + late).await;
+        tokio::time::sleep(duration + delay).await;
     }
 
     /// Does work that blocks. An error: it panicked, or the power failed meanwhile.
@@ -126,26 +127,26 @@ impl Platform {
             Self::Host => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
             #[cfg(feature = "simulation")]
             Self::Simulated(disk, _) => {
-                let done = work();
-                disk.settle().await.map(|()| done)
+                let result = work();
+                disk.persist().await.map(|()| result)
             }
         }
     }
 
     /// A stream of what `make`, which blocks, puts out.
-    pub(crate) fn stream(&self, make: impl FnOnce(Sink<'_>) + Send + 'static) -> ChunkStream {
+    pub(crate) fn stream(&self, produce: impl FnOnce(Sink<'_>) + Send + 'static) -> ChunkStream {
         match self {
             Self::Host => {
-                let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
+                let (chunks, stream) = mpsc::channel(CHUNK_BUFFER);
                 tokio::task::spawn_blocking(move || {
-                    make(&mut |chunk| chunks.blocking_send(Ok(chunk)).is_ok());
+                    produce(&mut |chunk| chunks.blocking_send(Ok(chunk)).is_ok());
                 });
                 Box::pin(ReceiverStream::new(stream))
             }
             #[cfg(feature = "simulation")]
             Self::Simulated(..) => {
                 let mut chunks = Vec::new();
-                make(&mut |chunk| {
+                produce(&mut |chunk| {
                     chunks.push(Ok(chunk));
                     true
                 });
@@ -155,6 +156,6 @@ impl Platform {
     }
 }
 
-pub(crate) fn at(path: &Path, error: io::Error) -> io::Error {
+pub(crate) fn with_path(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

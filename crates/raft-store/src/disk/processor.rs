@@ -10,12 +10,12 @@ pub struct Processor(Arc<AtomicU64>);
 
 impl Processor {
     /// From now on whoever wakes on it is late by this time.
-    pub fn delay(&self, late: Duration) {
-        self.0.store(u64::try_from(late.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub fn set_delay(&self, delay: Duration) {
+        self.0.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// How late it is now.
-    pub fn late(&self) -> Duration {
+    pub fn wakeup_delay(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
 }

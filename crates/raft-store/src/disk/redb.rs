@@ -17,13 +17,13 @@ use prost::Message;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
 use super::database::{LogBackend, Write};
-use file::{FullDisk, PreallocatedFile, owned};
+use file::{FullDiskPolicy, PreallocatedFile, allocated_bytes};
 
 pub(super) const FILE: &str = "raft.redb";
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const MANIFEST: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("manifest");
-const KEY: &str = "manifest";
-const CHECKSUM: usize = 4;
+const MANIFEST_KEY: &str = "manifest";
+const CHECKSUM_LEN: usize = 4;
 
 /// The log's tail is cached above this layer, so pages are read again only when a follower lags.
 const CACHE_BYTES: usize = 4 << 20;
@@ -43,29 +43,29 @@ struct Manifest {
 
 impl Manifest {
     /// The same named records, with what is in the log now.
-    fn counted<E: Display>(
+    fn with_log_range<E: Display>(
         self,
         log: &impl ReadableTable<u64, &'static [u8]>,
-        failed: impl Fn(redb::StorageError) -> E,
+        map_err: impl Fn(redb::StorageError) -> E,
     ) -> Result<Self, E> {
-        let first = log.first().map_err(&failed)?.map(|(index, _)| index.value());
-        let last = log.last().map_err(&failed)?.map(|(index, _)| index.value());
-        let records = log.len().map_err(&failed)?;
+        let first = log.first().map_err(&map_err)?.map(|(index, _)| index.value());
+        let last = log.last().map_err(&map_err)?.map(|(index, _)| index.value());
+        let records = log.len().map_err(&map_err)?;
         Ok(Self { first, last, records, ..self })
     }
 
-    fn seal(&self) -> Vec<u8> {
-        let mut bytes = vec![0; CHECKSUM];
+    fn encode_checked(&self) -> Vec<u8> {
+        let mut bytes = vec![0; CHECKSUM_LEN];
         bytes.extend_from_slice(&self.encode_to_vec());
-        let checksum = crc32fast::hash(&bytes[CHECKSUM..]);
-        bytes[..CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+        let checksum = crc32fast::hash(&bytes[CHECKSUM_LEN..]);
+        bytes[..CHECKSUM_LEN].copy_from_slice(&checksum.to_be_bytes());
         bytes
     }
 
-    fn open(bytes: &[u8]) -> Option<Self> {
-        let (checksum, encoded) = bytes.split_first_chunk::<CHECKSUM>()?;
-        let sound = crc32fast::hash(encoded) == u32::from_be_bytes(*checksum);
-        sound.then(|| Self::decode(encoded).ok()).flatten()
+    fn decode_checked(bytes: &[u8]) -> Option<Self> {
+        let (checksum, encoded) = bytes.split_first_chunk::<CHECKSUM_LEN>()?;
+        let is_valid = crc32fast::hash(encoded) == u32::from_be_bytes(*checksum);
+        is_valid.then(|| Self::decode(encoded).ok()).flatten()
     }
 }
 
@@ -73,59 +73,60 @@ pub(crate) struct Redb {
     database: Database,
     path: PathBuf,
     manifest: Mutex<Manifest>,
-    full_disk: Arc<FullDisk>,
+    full_disk: Arc<FullDiskPolicy>,
 }
 
 impl Redb {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(FILE);
         if !path.try_exists()? {
-            Self::make(dir, &path)?;
+            Self::create(dir, &path)?;
         }
-        let full_disk = Arc::new(FullDisk::of_opening());
-        let file =
-            PreallocatedFile::open(&path, Arc::clone(&full_disk)).map_err(|e| unread(&path, e))?;
-        let database = builder().create_with_backend(file).map_err(|e| unread(&path, e))?;
-        Ok(Self { full_disk, ..Self::checked(database, path)? })
+        let full_disk = Arc::new(FullDiskPolicy::for_open());
+        let file = PreallocatedFile::open(&path, Arc::clone(&full_disk))
+            .map_err(|e| read_error(&path, e))?;
+        let database = builder().create_with_backend(file).map_err(|e| read_error(&path, e))?;
+        Ok(Self { full_disk, ..Self::verify(database, path)? })
     }
 
     /// Makes the file aside and names it when it is whole: a power cut while a database is begun
     /// leaves none, never one that cannot be opened.
-    fn make(dir: &Path, path: &Path) -> io::Result<()> {
-        let part = path.with_extension("part");
-        match std::fs::remove_file(&part) {
+    fn create(dir: &Path, path: &Path) -> io::Result<()> {
+        let temp_path = path.with_extension("part");
+        match std::fs::remove_file(&temp_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         // A new log is nothing that must go on.
         let full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
-        swarm_room::check(dir, swarm_room::Level::Full).map_err(full)?;
-        let file = PreallocatedFile::open(&part, Arc::default()).map_err(|e| failed(&part, e))?;
-        let database = builder().create_with_backend(file).map_err(|e| failed(&part, e))?;
-        drop(Self::begun(database, part.clone())?);
-        swarm_room::rename(&part, path)
+        swarm_disk::check(dir, swarm_disk::Level::Full).map_err(full)?;
+        let file = PreallocatedFile::open(&temp_path, Arc::default())
+            .map_err(|e| io_error(&temp_path, e))?;
+        let database = builder().create_with_backend(file).map_err(|e| io_error(&temp_path, e))?;
+        drop(Self::initialize(database, temp_path.clone())?);
+        swarm_disk::rename(&temp_path, path)
     }
 
     /// On a disk of the caller's own; begins the database if it was not begun.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn over(disk: impl redb::StorageBackend) -> io::Result<Self> {
+    pub(crate) fn with_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
         let path = PathBuf::from(FILE);
-        let database = builder().create_with_backend(disk).map_err(|e| failed(&path, e))?;
-        let transaction = database.begin_read().map_err(|e| failed(&path, e))?;
-        let tables = transaction.list_tables().map_err(|e| failed(&path, e))?.count();
+        let database = builder().create_with_backend(disk).map_err(|e| io_error(&path, e))?;
+        let transaction = database.begin_read().map_err(|e| io_error(&path, e))?;
+        let tables = transaction.list_tables().map_err(|e| io_error(&path, e))?.count();
         drop(transaction);
-        if tables == 0 { Self::begun(database, path) } else { Self::checked(database, path) }
+        if tables == 0 { Self::initialize(database, path) } else { Self::verify(database, path) }
     }
 
     /// On a disk of the test's own that holds a database.
     #[cfg(test)]
-    pub(crate) fn reading(disk: impl redb::StorageBackend) -> io::Result<Self> {
+    pub(crate) fn open_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
         let path = PathBuf::from(FILE);
-        let database = builder().create_with_backend(disk).map_err(|e| failed(&path, e))?;
-        Self::checked(database, path)
+        let database = builder().create_with_backend(disk).map_err(|e| io_error(&path, e))?;
+        Self::verify(database, path)
     }
 
-    fn begun(database: Database, path: PathBuf) -> io::Result<Self> {
+    fn initialize(database: Database, path: PathBuf) -> io::Result<Self> {
         let (manifest, full_disk) = (Mutex::default(), Arc::default());
         let backend = Self { database, path, manifest, full_disk };
         // Opens, and so makes, both tables.
@@ -134,27 +135,27 @@ impl Redb {
     }
 
     /// What the manifest names is there, and nothing else.
-    fn checked(database: Database, path: PathBuf) -> io::Result<Self> {
-        let transaction = database.begin_read().map_err(|e| unread(&path, e))?;
-        let log = transaction.open_table(LOG).map_err(|e| unread(&path, e))?;
-        let table = transaction.open_table(MANIFEST).map_err(|e| unread(&path, e))?;
-        let record = table.get(KEY).map_err(|e| unread(&path, e))?;
-        let manifest = record.and_then(|record| Manifest::open(record.value()));
-        let damaged = |what: &str| {
-            let text = format!("{} is damaged: {what}", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, text)
+    fn verify(database: Database, path: PathBuf) -> io::Result<Self> {
+        let transaction = database.begin_read().map_err(|e| read_error(&path, e))?;
+        let log = transaction.open_table(LOG).map_err(|e| read_error(&path, e))?;
+        let table = transaction.open_table(MANIFEST).map_err(|e| read_error(&path, e))?;
+        let record = table.get(MANIFEST_KEY).map_err(|e| read_error(&path, e))?;
+        let manifest = record.and_then(|record| Manifest::decode_checked(record.value()));
+        let corrupted = |reason: &str| {
+            let message = format!("{} is damaged: {reason}", path.display());
+            io::Error::new(io::ErrorKind::InvalidData, message)
         };
-        let manifest = manifest.ok_or_else(|| damaged("its manifest is missing or garbled"))?;
-        let found = manifest.clone().counted(&log, |e| unread(&path, e))?;
-        if found != manifest {
-            return Err(damaged("records that its manifest names are missing"));
+        let manifest = manifest.ok_or_else(|| corrupted("its manifest is missing or garbled"))?;
+        let actual = manifest.clone().with_log_range(&log, |e| read_error(&path, e))?;
+        if actual != manifest {
+            return Err(corrupted("records that its manifest names are missing"));
         }
         drop((log, table, transaction));
         Ok(Self { database, path, manifest: Mutex::new(manifest), full_disk: Arc::default() })
     }
 
-    fn failed(&self, error: impl Display) -> io::Error {
-        failed(&self.path, error)
+    fn io_error(&self, error: impl Display) -> io::Error {
+        io_error(&self.path, error)
     }
 
     fn manifest(&self) -> MutexGuard<'_, Manifest> {
@@ -168,12 +169,12 @@ fn builder() -> redb::Builder {
     builder
 }
 
-fn failed(path: &Path, error: impl Display) -> io::Error {
+fn io_error(path: &Path, error: impl Display) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
 }
 
 /// Why a database could not be read, with damage told from what may pass.
-fn unread(path: &Path, error: impl Into<redb::Error>) -> io::Error {
+fn read_error(path: &Path, error: impl Into<redb::Error>) -> io::Error {
     let error = error.into();
     let kind = match &error {
         redb::Error::Corrupted(_) | redb::Error::TableDoesNotExist(_) => io::ErrorKind::InvalidData,
@@ -187,7 +188,7 @@ fn unread(path: &Path, error: impl Into<redb::Error>) -> io::Error {
     io::Error::new(kind, format!("{}: {error}", path.display()))
 }
 
-fn write(
+fn apply_write(
     log: &mut Table<'_, u64, &'static [u8]>,
     manifest: &mut Manifest,
     write: Write,
@@ -205,30 +206,32 @@ fn write(
 
 impl LogBackend for Redb {
     fn commit(&self, writes: Vec<Write>) -> io::Result<()> {
-        let mut transaction = self.database.begin_write().map_err(|e| self.failed(e))?;
-        transaction.set_durability(Durability::Immediate).map_err(|e| self.failed(e))?;
+        let mut transaction = self.database.begin_write().map_err(|e| self.io_error(e))?;
+        transaction.set_durability(Durability::Immediate).map_err(|e| self.io_error(e))?;
         let mut manifest = self.manifest().clone();
         {
-            let mut log = transaction.open_table(LOG).map_err(|e| self.failed(e))?;
+            let mut log = transaction.open_table(LOG).map_err(|e| self.io_error(e))?;
             for change in writes {
-                write(&mut log, &mut manifest, change).map_err(|e| self.failed(e))?;
+                apply_write(&mut log, &mut manifest, change).map_err(|e| self.io_error(e))?;
             }
-            manifest = manifest.counted(&log, |e| self.failed(e))?;
-            let mut table = transaction.open_table(MANIFEST).map_err(|e| self.failed(e))?;
-            table.insert(KEY, &*manifest.seal()).map_err(|e| self.failed(e))?;
+            manifest = manifest.with_log_range(&log, |e| self.io_error(e))?;
+            let mut table = transaction.open_table(MANIFEST).map_err(|e| self.io_error(e))?;
+            table
+                .insert(MANIFEST_KEY, &*manifest.encode_checked())
+                .map_err(|e| self.io_error(e))?;
         }
-        transaction.commit().map_err(|e| self.failed(e))?;
+        transaction.commit().map_err(|e| self.io_error(e))?;
         *self.manifest() = manifest;
         Ok(())
     }
 
     fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
-        let transaction = self.database.begin_read().map_err(|e| self.failed(e))?;
-        let log = transaction.open_table(LOG).map_err(|e| self.failed(e))?;
+        let transaction = self.database.begin_read().map_err(|e| self.io_error(e))?;
+        let log = transaction.open_table(LOG).map_err(|e| self.io_error(e))?;
         let mut records = Vec::new();
         let mut bytes = 0;
-        for row in log.range(from..to).map_err(|e| self.failed(e))? {
-            let (index, record) = row.map_err(|e| self.failed(e))?;
+        for row in log.range(from..to).map_err(|e| self.io_error(e))? {
+            let (index, record) = row.map_err(|e| self.io_error(e))?;
             bytes += record.value().len();
             records.push((index.value(), record.value().to_vec()));
             if bytes >= limit {
@@ -246,19 +249,19 @@ impl LogBackend for Redb {
         &self.path
     }
 
-    fn wait_when_full(&self, patient: bool) {
-        self.full_disk.give(patient);
+    fn set_wait_when_full(&self, enabled: bool) {
+        self.full_disk.set_wait(enabled);
     }
 
     fn is_waiting(&self) -> bool {
         self.full_disk.is_waiting()
     }
 
-    fn owned(&self) -> u64 {
-        owned(&self.path)
+    fn allocated_bytes(&self) -> u64 {
+        allocated_bytes(&self.path)
     }
 
-    fn reserves_nothing(&self) -> bool {
-        self.full_disk.reserves_nothing()
+    fn preallocation_failed(&self) -> bool {
+        self.full_disk.preallocation_failed()
     }
 }

@@ -19,32 +19,32 @@ use zeroize::Zeroizing;
 use super::keys::DATA_KEY_BYTES;
 use crate::disk::keys::DataKeys;
 
-const CHECKSUM: usize = 4;
-const KEY_ID: usize = 8;
-const EPOCH: usize = 16;
-const COUNTER: usize = 8;
-const HEAD: usize = CHECKSUM + KEY_ID + EPOCH + COUNTER;
+const CHECKSUM_LEN: usize = 4;
+const KEY_ID_LEN: usize = 8;
+const EPOCH_LEN: usize = 16;
+const COUNTER_LEN: usize = 8;
+const HEADER_LEN: usize = CHECKSUM_LEN + KEY_ID_LEN + EPOCH_LEN + COUNTER_LEN;
 
 /// Tells data keys apart and nothing else of them.
-type KeyId = [u8; KEY_ID];
-type Epoch = [u8; EPOCH];
+type KeyId = [u8; KEY_ID_LEN];
+type Epoch = [u8; EPOCH_LEN];
 type DataKey = [u8; DATA_KEY_BYTES];
 
 /// Why a record cannot be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Damage {
+pub(crate) enum RecordError {
     #[error("it is cut short")]
-    Short,
+    Truncated,
     #[error("its checksum does not match")]
     Checksum,
     #[error("it does not open with this data key")]
-    Sealed,
+    Decrypt,
     #[error("its content makes no sense")]
-    Content,
+    Malformed,
 }
 
 /// The epoch that seals new records.
-struct Current {
+struct ActiveEpoch {
     key_id: KeyId,
     epoch: Epoch,
     key: LessSafeKey,
@@ -53,7 +53,7 @@ struct Current {
 
 /// The keys that open records, by epoch.
 #[derive(Default)]
-struct Ring {
+struct Keyring {
     keys: HashMap<KeyId, Zeroizing<DataKey>>,
     // Keys of epochs, derived as their records are met.
     derived: HashMap<(KeyId, Epoch), Arc<LessSafeKey>>,
@@ -61,14 +61,14 @@ struct Ring {
 
 /// Seals and opens records.
 pub(crate) struct Sealer {
-    current: ArcSwap<Current>,
-    ring: Mutex<Ring>,
+    current: ArcSwap<ActiveEpoch>,
+    ring: Mutex<Keyring>,
 }
 
 impl Sealer {
     /// Seals under the newest of `keys`, opens what any of them sealed.
     pub(crate) fn new(keys: &DataKeys) -> io::Result<Self> {
-        let mut ring = Ring::default();
+        let mut ring = Keyring::default();
         let mut newest = None;
         for key in keys.iter() {
             let key_id = key_id(key)?;
@@ -76,14 +76,14 @@ impl Sealer {
             newest.get_or_insert((key_id, key));
         }
         let (key_id, key) = newest.ok_or_else(|| io::Error::other("there is no data key"))?;
-        let current = ArcSwap::from_pointee(Current::new(key_id, key)?);
+        let current = ArcSwap::from_pointee(ActiveEpoch::new(key_id, key)?);
         Ok(Self { current, ring: Mutex::new(ring) })
     }
 
     /// Seals under a new data key from now on; the earlier ones still open.
     pub(crate) fn rotate(&self, key: &DataKey) -> io::Result<()> {
         let key_id = key_id(key)?;
-        let next = Current::new(key_id, key)?;
+        let next = ActiveEpoch::new(key_id, key)?;
         self.ring().keys.insert(key_id, Zeroizing::new(*key));
         self.current.store(Arc::new(next));
         Ok(())
@@ -91,69 +91,77 @@ impl Sealer {
 
     /// Whether the record lies under another data key than the current one.
     pub(crate) fn is_outdated(&self, record: &[u8]) -> bool {
-        let id = record.get(CHECKSUM..CHECKSUM + KEY_ID);
+        let id = record.get(CHECKSUM_LEN..CHECKSUM_LEN + KEY_ID_LEN);
         id.is_some_and(|id| *id != self.current.load().key_id)
     }
 
     /// Forgets all data keys but the current one.
-    pub(crate) fn forget_outdated(&self) {
+    pub(crate) fn remove_old_keys(&self) {
         let current = self.current.load().key_id;
         let mut ring = self.ring();
         ring.keys.retain(|id, _| *id == current);
         ring.derived.retain(|(id, _), _| *id == current);
     }
 
-    fn ring(&self) -> MutexGuard<'_, Ring> {
+    fn ring(&self) -> MutexGuard<'_, Keyring> {
         self.ring.lock()
     }
 
     /// Seals `plain`; `context` (what and where it is) must be the same when it is opened.
-    pub(crate) fn seal(&self, context: &[u8], plain: &[u8]) -> io::Result<Vec<u8>> {
+    pub(crate) fn seal(&self, context: &[u8], plaintext: &[u8]) -> io::Result<Vec<u8>> {
         let current = self.current.load();
         let counter = current.counter.fetch_add(1, Ordering::Relaxed);
-        let mut record = Vec::with_capacity(HEAD + plain.len() + AES_256_GCM.tag_len());
-        record.extend_from_slice(&[0; CHECKSUM]);
+        let mut record = Vec::with_capacity(HEADER_LEN + plaintext.len() + AES_256_GCM.tag_len());
+        record.extend_from_slice(&[0; CHECKSUM_LEN]);
         record.extend_from_slice(&current.key_id);
         record.extend_from_slice(&current.epoch);
         record.extend_from_slice(&counter.to_be_bytes());
-        record.extend_from_slice(plain);
+        record.extend_from_slice(plaintext);
         let tag = current
             .key
-            .seal_in_place_separate_tag(nonce(counter), Aad::from(context), &mut record[HEAD..])
+            .seal_in_place_separate_tag(
+                nonce(counter),
+                Aad::from(context),
+                &mut record[HEADER_LEN..],
+            )
             .map_err(|_| io::Error::other("cannot seal a record"))?;
         record.extend_from_slice(tag.as_ref());
-        let checksum = checksum(context, &record[CHECKSUM..]);
-        record[..CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+        let checksum = checksum(context, &record[CHECKSUM_LEN..]);
+        record[..CHECKSUM_LEN].copy_from_slice(&checksum.to_be_bytes());
         Ok(record)
     }
 
     /// Opens a record.
-    pub(crate) fn open(&self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, Damage> {
-        let (stored, rest) = record.split_first_chunk::<CHECKSUM>().ok_or(Damage::Short)?;
-        let (key_id, after) = rest.split_first_chunk::<KEY_ID>().ok_or(Damage::Short)?;
-        let (epoch, after) = after.split_first_chunk::<EPOCH>().ok_or(Damage::Short)?;
-        let (counter, body) = after.split_first_chunk::<COUNTER>().ok_or(Damage::Short)?;
+    pub(crate) fn open(&self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, RecordError> {
+        let (stored, rest) =
+            record.split_first_chunk::<CHECKSUM_LEN>().ok_or(RecordError::Truncated)?;
+        let (key_id, after) =
+            rest.split_first_chunk::<KEY_ID_LEN>().ok_or(RecordError::Truncated)?;
+        let (epoch, after) =
+            after.split_first_chunk::<EPOCH_LEN>().ok_or(RecordError::Truncated)?;
+        let (counter, body) =
+            after.split_first_chunk::<COUNTER_LEN>().ok_or(RecordError::Truncated)?;
         if u32::from_be_bytes(*stored) != checksum(context, rest) {
-            return Err(Damage::Checksum);
+            return Err(RecordError::Checksum);
         }
-        let key = self.key_of(*key_id, *epoch).ok_or(Damage::Sealed)?;
+        let key = self.epoch_key(*key_id, *epoch).ok_or(RecordError::Decrypt)?;
         let nonce = nonce(u64::from_be_bytes(*counter));
         let mut body = body.to_vec();
-        let plain = key.open_in_place(nonce, Aad::from(context), &mut body);
-        let length = plain.map_err(|_| Damage::Sealed)?.len();
+        let plaintext = key.open_in_place(nonce, Aad::from(context), &mut body);
+        let length = plaintext.map_err(|_| RecordError::Decrypt)?.len();
         body.truncate(length);
         Ok(body)
     }
 
     /// The record sealed anew under the current key.
     pub(crate) fn reseal(&self, context: &[u8], record: &[u8]) -> io::Result<Vec<u8>> {
-        let plain = self.open(context, record).map(Zeroizing::new);
-        let damaged = |damage| io::Error::new(io::ErrorKind::InvalidData, damage);
-        self.seal(context, &plain.map_err(damaged)?)
+        let plaintext = self.open(context, record).map(Zeroizing::new);
+        let to_io_error = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        self.seal(context, &plaintext.map_err(to_io_error)?)
     }
 
     /// Key of an epoch; `None` if its data key is not known.
-    fn key_of(&self, key_id: KeyId, epoch: Epoch) -> Option<Arc<LessSafeKey>> {
+    fn epoch_key(&self, key_id: KeyId, epoch: Epoch) -> Option<Arc<LessSafeKey>> {
         let mut ring = self.ring();
         if let Some(key) = ring.derived.get(&(key_id, epoch)) {
             return Some(Arc::clone(key));
@@ -164,7 +172,7 @@ impl Sealer {
     }
 }
 
-impl Current {
+impl ActiveEpoch {
     fn new(key_id: KeyId, key: &DataKey) -> io::Result<Self> {
         let mut epoch = Epoch::default();
         rand::fill(&mut epoch).map_err(|_| io::Error::other("no randomness from the system"))?;
@@ -173,13 +181,13 @@ impl Current {
     }
 }
 
-fn failed(_: aws_lc_rs::error::Unspecified) -> io::Error {
+fn derive_error(_: aws_lc_rs::error::Unspecified) -> io::Error {
     io::Error::other("cannot derive a sealing key")
 }
 
 fn derive(data_key: &DataKey, epoch: &Epoch) -> io::Result<LessSafeKey> {
     let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, epoch).extract(data_key);
-    let okm = secret.expand(&[b"swarm raft-store record"], &AES_256_GCM).map_err(failed)?;
+    let okm = secret.expand(&[b"swarm raft-store record"], &AES_256_GCM).map_err(derive_error)?;
     Ok(LessSafeKey::new(UnboundKey::from(okm)))
 }
 
@@ -188,15 +196,15 @@ struct IdLength;
 
 impl hkdf::KeyType for IdLength {
     fn len(&self) -> usize {
-        KEY_ID
+        KEY_ID_LEN
     }
 }
 
 fn key_id(data_key: &DataKey) -> io::Result<KeyId> {
     let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, b"").extract(data_key);
-    let okm = secret.expand(&[b"swarm raft-store key id"], IdLength).map_err(failed)?;
+    let okm = secret.expand(&[b"swarm raft-store key id"], IdLength).map_err(derive_error)?;
     let mut id = KeyId::default();
-    okm.fill(&mut id).map_err(failed)?;
+    okm.fill(&mut id).map_err(derive_error)?;
     Ok(id)
 }
 
@@ -218,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_opens_again_also_after_a_restart() {
+    fn record_decrypts_after_restart() {
         let first = Sealer::new(&[7; 32].into()).unwrap();
         let record = first.seal(b"log 1", b"secret").unwrap();
         assert!(!record.windows(6).any(|w| w == b"secret"));
@@ -228,39 +236,39 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
+    fn detects_bit_flips_and_truncation() {
         let sealer = Sealer::new(&[7; 32].into()).unwrap();
         let record = sealer.seal(b"log 1", b"secret").unwrap();
         for position in 0..record.len() {
-            let mut damaged = record.clone();
-            damaged[position] ^= 1;
-            assert_eq!(sealer.open(b"log 1", &damaged), Err(Damage::Checksum));
+            let mut corrupted = record.clone();
+            corrupted[position] ^= 1;
+            assert_eq!(sealer.open(b"log 1", &corrupted), Err(RecordError::Checksum));
             assert!(sealer.open(b"log 1", &record[..position]).is_err());
         }
     }
 
     #[test]
-    fn a_record_in_another_place_or_under_another_key_does_not_open() {
+    fn rejects_wrong_context_or_key() {
         let sealer = Sealer::new(&[7; 32].into()).unwrap();
         let record = sealer.seal(b"log 1", b"secret").unwrap();
-        assert_eq!(sealer.open(b"log 2", &record), Err(Damage::Checksum));
+        assert_eq!(sealer.open(b"log 2", &record), Err(RecordError::Checksum));
         let other = Sealer::new(&[8; 32].into()).unwrap();
-        assert_eq!(other.open(b"log 1", &record), Err(Damage::Sealed));
+        assert_eq!(other.open(b"log 1", &record), Err(RecordError::Decrypt));
     }
 
     #[test]
-    fn after_a_rotation_earlier_records_open_until_their_key_is_forgotten() {
+    fn old_records_decrypt_until_key_is_removed() {
         let sealer = Sealer::new(&[7; 32].into()).unwrap();
         let old = sealer.seal(b"log 1", b"secret").unwrap();
         sealer.rotate(&[8; 32]).unwrap();
         let new = sealer.seal(b"log 2", b"secret").unwrap();
         assert!(sealer.is_outdated(&old) && !sealer.is_outdated(&new));
-        let again = sealer.reseal(b"log 1", &old).unwrap();
-        assert!(!sealer.is_outdated(&again));
-        sealer.forget_outdated();
-        assert_eq!(sealer.open(b"log 1", &old), Err(Damage::Sealed));
+        let resealed = sealer.reseal(b"log 1", &old).unwrap();
+        assert!(!sealer.is_outdated(&resealed));
+        sealer.remove_old_keys();
+        assert_eq!(sealer.open(b"log 1", &old), Err(RecordError::Decrypt));
         let fresh = Sealer::new(&[8; 32].into()).unwrap();
-        assert_eq!(fresh.open(b"log 1", &again).unwrap(), b"secret");
+        assert_eq!(fresh.open(b"log 1", &resealed).unwrap(), b"secret");
         assert_eq!(fresh.open(b"log 2", &new).unwrap(), b"secret");
     }
 }

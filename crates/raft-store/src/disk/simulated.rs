@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
 use rand::rngs::StdRng;
-use swarm_room::Room;
+use swarm_disk::DiskSpace;
 
 use super::database;
 use super::database::LogBackend;
@@ -32,9 +32,9 @@ struct DiskState {
     files: BTreeMap<String, Vec<u8>>,
     /// What replaced files held before, oldest first, while it may still come back.
     replaced: Vec<(String, Option<Vec<u8>>)>,
-    pace: Latency,
-    dead: bool,
-    lies: bool,
+    latency: Latency,
+    powered_off: bool,
+    ignores_sync: bool,
     space: Space,
 }
 
@@ -42,66 +42,78 @@ struct DiskState {
 #[derive(Default)]
 struct Space {
     /// Bytes that may still be written; `None`: as many as are wanted.
-    left: Option<usize>,
+    available: Option<usize>,
     /// Whether what finds no room waits for it.
-    patient: bool,
+    wait_when_full: bool,
     waiting: bool,
 }
 
 impl Space {
-    fn take(&mut self, bytes: usize) -> io::Result<()> {
-        let Some(left) = &mut self.left else { return Ok(()) };
-        *left = left.checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
+    fn allocate(&mut self, bytes: usize) -> io::Result<()> {
+        let Some(available) = &mut self.available else { return Ok(()) };
+        *available = available.checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
         Ok(())
     }
 }
 
 /// A write that waits for room looks again after this time.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Disk {
     /// An empty disk.
-    pub fn new(pace: Latency) -> Self {
-        Self::with(VolatileFile::holding(Vec::new()), BTreeMap::new(), pace)
+    pub fn new(latency: Latency) -> Self {
+        Self::from_parts(VolatileFile::from_image(Vec::new()), BTreeMap::new(), latency)
     }
 
     /// A disk that calls synced what it has not written: with it a group must come to harm.
-    pub fn lying(self) -> Self {
-        self.state().lies = true;
+    pub fn ignoring_sync(self) -> Self {
+        self.state().ignores_sync = true;
         self
     }
 
     /// Others write to the disk until only so many bytes are left; `None`: they remove all of it again.
-    pub fn leave(&self, left: Option<usize>) {
-        self.state().space.left = left;
+    pub fn set_free_space(&self, available: Option<usize>) {
+        self.state().space.available = available;
     }
 
     /// What is left, as a disk of a gigabyte says it.
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn disk_space(&self) -> DiskSpace {
         let total = 1 << 30;
-        let free = self.state().space.left.map_or(total, |left| left as u64);
-        Room { folder: "disk".into(), free, total, files_free: 0, files: 0 }
+        let free = self.state().space.available.map_or(total, |available| available as u64);
+        DiskSpace { dir: "disk".into(), free, total, inodes_free: 0, inodes: 0 }
     }
 
     /// Waits until so many bytes can be written. An error: nobody waits for them any more.
-    pub(crate) async fn find_room(&self, bytes: usize) -> io::Result<()> {
+    pub(crate) async fn wait_for_space(&self, bytes: usize) -> io::Result<()> {
         loop {
             {
                 let mut state = self.state();
-                let taken = state.space.take(bytes);
-                state.space.waiting = taken.is_err() && state.space.patient && !state.dead;
+                let result = state.space.allocate(bytes);
+                state.space.waiting =
+                    result.is_err() && state.space.wait_when_full && !state.powered_off;
                 if !state.space.waiting {
-                    return taken;
+                    return result;
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    fn with(database_file: VolatileFile, files: BTreeMap<String, Vec<u8>>, pace: Latency) -> Self {
+    fn from_parts(
+        database_file: VolatileFile,
+        files: BTreeMap<String, Vec<u8>>,
+        latency: Latency,
+    ) -> Self {
         let (replaced, space) = (Vec::new(), Space::default());
-        let state =
-            DiskState { database_file, files, replaced, pace, dead: false, lies: false, space };
+        let state = DiskState {
+            database_file,
+            files,
+            replaced,
+            latency,
+            powered_off: false,
+            ignores_sync: false,
+            space,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -111,31 +123,31 @@ impl Disk {
 
     /// Cuts the power: nothing is read or written here any more. The disk as it is found
     /// afterwards: all that was settled, and of the rest some, none, or torn.
-    pub fn cut(&self, random: &mut StdRng, pace: Latency) -> Disk {
+    pub fn cut_power(&self, rng: &mut StdRng, latency: Latency) -> Disk {
         let mut state = self.state();
-        state.dead = true;
-        state.database_file.kill();
-        let image = state.database_file.remains(random);
+        state.powered_off = true;
+        state.database_file.power_off();
+        let image = state.database_file.crash_image(rng);
         let mut files = state.files.clone();
         // A later replacement cannot survive an earlier one that did not.
-        let lost = random.random_range(0..=state.replaced.len());
+        let lost = rng.random_range(0..=state.replaced.len());
         for (name, before) in state.replaced[lost..].iter().rev() {
             match before {
                 Some(content) => files.insert(name.clone(), content.clone()),
                 None => files.remove(name),
             };
         }
-        let (lies, left) = (state.lies, state.space.left);
+        let (ignores_sync, available) = (state.ignores_sync, state.space.available);
         drop(state);
-        let remains = Self::with(VolatileFile::holding(image), files, pace);
-        remains.leave(left);
-        if lies { remains.lying() } else { remains }
+        let recovered = Self::from_parts(VolatileFile::from_image(image), files, latency);
+        recovered.set_free_space(available);
+        if ignores_sync { recovered.ignoring_sync() } else { recovered }
     }
 
     pub(crate) fn open_log(&self) -> io::Result<Arc<dyn LogBackend>> {
         let database_file = self.state().database_file.clone();
-        let database = Redb::over(database_file)?;
-        Ok(Arc::new(Simulated { database, disk: self.clone() }))
+        let database = Redb::with_storage(database_file)?;
+        Ok(Arc::new(SimulatedBackend { database, disk: self.clone() }))
     }
 
     pub(crate) fn replace(
@@ -146,8 +158,8 @@ impl Disk {
         let mut content = Vec::new();
         write(&mut content)?;
         let mut state = self.state();
-        alive(&state)?;
-        state.space.take(content.len())?;
+        check_power(&state)?;
+        state.space.allocate(content.len())?;
         let before = state.files.insert(name.to_owned(), content);
         state.replaced.push((name.to_owned(), before));
         Ok(())
@@ -155,42 +167,42 @@ impl Disk {
 
     pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Box<dyn Read>>> {
         let state = self.state();
-        alive(&state)?;
+        check_power(&state)?;
         let name = path.file_name().map(|n| n.to_string_lossy()).unwrap_or_default();
         let content = state.files.get(&*name).cloned();
         Ok(content.map(|content| Box::new(Cursor::new(content)) as Box<dyn Read>))
     }
 
     /// Lets others go first, as a thread that has to wake up does.
-    pub(crate) async fn seek(&self) {
+    pub(crate) async fn yield_now(&self) {
         tokio::task::yield_now().await;
     }
 
     /// Waits until all that was synced is on disk for good. An error: the power failed before.
-    pub(crate) async fn settle(&self) -> io::Result<()> {
-        let took = (self.state().pace)();
-        tokio::time::sleep(took).await;
+    pub(crate) async fn persist(&self) -> io::Result<()> {
+        let delay = (self.state().latency)();
+        tokio::time::sleep(delay).await;
         let mut state = self.state();
-        alive(&state)?;
-        if !state.lies {
-            state.database_file.settle();
+        check_power(&state)?;
+        if !state.ignores_sync {
+            state.database_file.persist();
             state.replaced.clear();
         }
         Ok(())
     }
 }
 
-fn alive(state: &DiskState) -> io::Result<()> {
-    if state.dead { Err(io::Error::other("the power has failed")) } else { Ok(()) }
+fn check_power(state: &DiskState) -> io::Result<()> {
+    if state.powered_off { Err(io::Error::other("the power has failed")) } else { Ok(()) }
 }
 
 /// The database on a disk of this kind.
-struct Simulated {
+struct SimulatedBackend {
     database: Redb,
     disk: Disk,
 }
 
-impl LogBackend for Simulated {
+impl LogBackend for SimulatedBackend {
     fn commit(&self, writes: Vec<database::Write>) -> io::Result<()> {
         self.database.commit(writes)
     }
@@ -207,15 +219,15 @@ impl LogBackend for Simulated {
         self.database.path()
     }
 
-    fn wait_when_full(&self, patient: bool) {
-        self.disk.state().space.patient = patient;
+    fn set_wait_when_full(&self, enabled: bool) {
+        self.disk.state().space.wait_when_full = enabled;
     }
 
     fn is_waiting(&self) -> bool {
         self.disk.state().space.waiting
     }
 
-    fn owned(&self) -> u64 {
+    fn allocated_bytes(&self) -> u64 {
         u64::MAX
     }
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::database::{LogBackend, Write};
 
-pub(super) const FOLDER: &str = "raft.sled";
+pub(super) const DIR: &str = "raft.sled";
 
 pub(crate) struct Sled {
     database: sled::Db,
@@ -22,7 +22,7 @@ pub(crate) struct Sled {
 
 impl Sled {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(FOLDER);
+        let path = dir.join(DIR);
         let database = sled::open(&path).map_err(|e| failed(&path, e))?;
         let log = database.open_tree("log").map_err(|e| failed(&path, e))?;
         let named = database.open_tree("named").map_err(|e| failed(&path, e))?;

@@ -15,21 +15,21 @@ use prost::Message;
 use swarm_api::RaftMember;
 
 use crate::member::Member;
-use crate::raft::snapshot::{Assembly, CHUNK_BYTES, chunks, count};
+use crate::raft::snapshot::{CHUNK_BYTES, SnapshotDecoder, chunks, item_count};
 use crate::raft::wire::SnapshotEnd;
 use crate::tables::view::View;
 
 const MAGIC: &[u8; 8] = b"swsave\x001";
-const KEY_ID: usize = 8;
-const SALT: usize = 32;
-const HEAD: usize = MAGIC.len() + KEY_ID + SALT + 4;
+const KEY_ID_LEN: usize = 8;
+const SALT_LEN: usize = 32;
+const HEADER_LEN: usize = MAGIC.len() + KEY_ID_LEN + SALT_LEN + 4;
 /// A frame holds a chunk, or what the archive covers: at most some thousand members.
-const FRAME_LIMIT: u32 = 4 << 20;
-const _: () = assert!(CHUNK_BYTES < FRAME_LIMIT as usize);
+const MAX_FRAME_SIZE: u32 = 4 << 20;
+const _: () = assert!(CHUNK_BYTES < MAX_FRAME_SIZE as usize);
 
 /// What an archive holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ArchiveCover {
+pub struct ArchiveMeta {
     /// Log index of the last change in it.
     pub index: u64,
     /// Raft term of that change.
@@ -45,25 +45,25 @@ pub struct ArchiveCover {
 pub enum ArchiveError {
     /// Some other kind of file.
     #[error("this is no snapshot of a swarm")]
-    Foreign,
+    InvalidFormat,
     /// Sealed under another key: find that one.
-    #[error("this snapshot was made under the key {wanted}, the key given is {given}")]
+    #[error("this snapshot was made under the key {expected}, the key given is {actual}")]
     WrongKey {
         /// Id of the key that opens it.
-        wanted: String,
+        expected: String,
         /// Id of the key that was tried.
-        given: String,
+        actual: String,
     },
     /// The archive is damaged: use another one.
     #[error("the snapshot is damaged: {0}")]
-    Damaged(&'static str),
+    Corrupted(&'static str),
     /// The file itself.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct CoverFrame {
+struct MetaFrame {
     #[prost(uint64, tag = "1")]
     index: u64,
     #[prost(uint64, tag = "2")]
@@ -79,43 +79,43 @@ pub fn archive_key_id(key: &[u8; 32]) -> String {
     key_id(key).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn key_id(key: &[u8; 32]) -> [u8; KEY_ID] {
+fn key_id(key: &[u8; 32]) -> [u8; KEY_ID_LEN] {
     let mut context = digest::Context::new(&digest::SHA256);
     context.update(b"swarm archive key id");
     context.update(key);
-    let mut id = [0; KEY_ID];
-    id.copy_from_slice(&context.finish().as_ref()[..KEY_ID]);
+    let mut id = [0; KEY_ID_LEN];
+    id.copy_from_slice(&context.finish().as_ref()[..KEY_ID_LEN]);
     id
 }
 
 /// Writes `view` as an archive, piece by piece, to `emit`. The index of `cover` is the view's.
 pub fn write_archive(
     view: &View,
-    cover: &ArchiveCover,
+    meta: &ArchiveMeta,
     key: &[u8; 32],
     mut emit: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), ArchiveError> {
-    let mut salt = [0; SALT];
+    let mut salt = [0; SALT_LEN];
     rand::fill(&mut salt).map_err(|_| io::Error::other("no randomness from the system"))?;
-    let head = head(key, &salt);
-    emit(&head)?;
-    let mut frames = Frames::new(key, head)?;
-    let members = cover.members.iter().map(|m| RaftMember {
+    let header = build_header(key, &salt);
+    emit(&header)?;
+    let mut frames = FrameCipher::new(key, header)?;
+    let members = meta.members.iter().map(|m| RaftMember {
         raft_id: m.raft_id,
         node_id: m.node_id.clone(),
         addr: m.addr.clone(),
     });
-    let first = CoverFrame {
+    let first = MetaFrame {
         index: view.version(),
-        term: cover.term,
-        saved_at_ns: cover.saved_at_ns,
+        term: meta.term,
+        saved_at_ns: meta.saved_at_ns,
         members: members.collect(),
     };
     emit(&frames.seal(b'c', first.encode_to_vec())?)?;
     for chunk in chunks(&view.0) {
         emit(&frames.seal(b'd', chunk)?)?;
     }
-    let end = SnapshotEnd { items: count(&view.0) };
+    let end = SnapshotEnd { items: item_count(&view.0) };
     Ok(emit(&frames.seal(b'e', end.encode_to_vec())?)?)
 }
 
@@ -123,70 +123,70 @@ pub fn write_archive(
 pub fn read_archive(
     mut input: impl Read,
     key: &[u8; 32],
-) -> Result<(ArchiveCover, View), ArchiveError> {
-    let head = read_head(&mut input, key)?;
-    let mut frames = Frames::new(key, head)?;
+) -> Result<(ArchiveMeta, View), ArchiveError> {
+    let header = read_header(&mut input, key)?;
+    let mut frames = FrameCipher::new(key, header)?;
     let (kind, first) = frames.read(&mut input)?;
     if kind != b'c' {
-        return Err(NONSENSE);
+        return Err(MALFORMED);
     }
-    let first = CoverFrame::decode(&*first).map_err(|_| NONSENSE)?;
-    let mut assembly = Assembly::default();
+    let first = MetaFrame::decode(&*first).map_err(|_| MALFORMED)?;
+    let mut decoder = SnapshotDecoder::default();
     let end = loop {
         match frames.read(&mut input)? {
-            (b'd', chunk) => assembly.add(&chunk).map_err(|_| NONSENSE)?,
-            (b'e', end) => break SnapshotEnd::decode(&*end).map_err(|_| NONSENSE)?,
-            _ => return Err(NONSENSE),
+            (b'd', chunk) => decoder.add(&chunk).map_err(|_| MALFORMED)?,
+            (b'e', end) => break SnapshotEnd::decode(&*end).map_err(|_| MALFORMED)?,
+            _ => return Err(MALFORMED),
         }
     };
     if input.read(&mut [0])? != 0 {
-        return Err(ArchiveError::Damaged("something comes after its end"));
+        return Err(ArchiveError::Corrupted("something comes after its end"));
     }
-    let state = assembly.finish(first.index, end).map_err(|_| NONSENSE)?;
+    let state = decoder.finish(first.index, end).map_err(|_| MALFORMED)?;
     let members = first.members.into_iter();
     let members =
         members.map(|m| Member { raft_id: m.raft_id, node_id: m.node_id, addr: m.addr }).collect();
     let (index, term, saved_at_ns) = (first.index, first.term, first.saved_at_ns);
-    Ok((ArchiveCover { index, term, saved_at_ns, members }, View(Arc::new(state))))
+    Ok((ArchiveMeta { index, term, saved_at_ns, members }, View(Arc::new(state))))
 }
 
-const NONSENSE: ArchiveError = ArchiveError::Damaged("its content makes no sense");
-const CUT: ArchiveError = ArchiveError::Damaged("it is cut short");
+const MALFORMED: ArchiveError = ArchiveError::Corrupted("its content makes no sense");
+const TRUNCATED: ArchiveError = ArchiveError::Corrupted("it is cut short");
 
-fn head(key: &[u8; 32], salt: &[u8; SALT]) -> [u8; HEAD] {
-    let mut head = [0; HEAD];
-    head[..8].copy_from_slice(MAGIC);
-    head[8..16].copy_from_slice(&key_id(key));
-    head[16..48].copy_from_slice(salt);
-    let checksum = crc32fast::hash(&head[..48]);
-    head[48..].copy_from_slice(&checksum.to_be_bytes());
-    head
+fn build_header(key: &[u8; 32], salt: &[u8; SALT_LEN]) -> [u8; HEADER_LEN] {
+    let mut header = [0; HEADER_LEN];
+    header[..8].copy_from_slice(MAGIC);
+    header[8..16].copy_from_slice(&key_id(key));
+    header[16..48].copy_from_slice(salt);
+    let checksum = crc32fast::hash(&header[..48]);
+    header[48..].copy_from_slice(&checksum.to_be_bytes());
+    header
 }
 
-fn read_head(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEAD], ArchiveError> {
-    let mut head = [0; HEAD];
+fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN], ArchiveError> {
+    let mut header = [0; HEADER_LEN];
     let mut magic = [0; 8];
-    let read = fill(input, &mut magic)?;
+    let read = read_full(input, &mut magic)?;
     if read < magic.len() || magic != *MAGIC {
-        return Err(ArchiveError::Foreign);
+        return Err(ArchiveError::InvalidFormat);
     }
-    head[..8].copy_from_slice(&magic);
-    if fill(input, &mut head[8..])? < HEAD - 8 {
-        return Err(CUT);
+    header[..8].copy_from_slice(&magic);
+    if read_full(input, &mut header[8..])? < HEADER_LEN - 8 {
+        return Err(TRUNCATED);
     }
-    if head[48..] != crc32fast::hash(&head[..48]).to_be_bytes() {
-        return Err(ArchiveError::Damaged("its head's checksum does not match"));
+    if header[48..] != crc32fast::hash(&header[..48]).to_be_bytes() {
+        return Err(ArchiveError::Corrupted("its head's checksum does not match"));
     }
-    let wanted = &head[8..16];
-    if *wanted != key_id(key) {
-        let wanted = wanted.iter().map(|byte| format!("{byte:02x}")).collect();
-        return Err(ArchiveError::WrongKey { wanted, given: archive_key_id(key) });
+    let expected = &header[8..16];
+    if *expected != key_id(key) {
+        let expected = expected.iter().map(|byte| format!("{byte:02x}")).collect();
+        return Err(ArchiveError::WrongKey { expected, actual: archive_key_id(key) });
     }
-    Ok(head)
+    Ok(header)
 }
 
 /// Reads until `buffer` is full or the input ends; how much.
-fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+fn read_full(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while read < buffer.len() {
         match input.read(&mut buffer[read..]) {
@@ -200,29 +200,29 @@ fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 }
 
 /// Seals or opens the frames of one archive, in order.
-struct Frames {
+struct FrameCipher {
     key: LessSafeKey,
-    head: [u8; HEAD],
+    header: [u8; HEADER_LEN],
     number: u64,
 }
 
-impl Frames {
-    fn new(key: &[u8; 32], head: [u8; HEAD]) -> io::Result<Self> {
-        let failed = |_| io::Error::other("cannot derive a sealing key");
-        let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &head[16..48]);
+impl FrameCipher {
+    fn new(key: &[u8; 32], header: [u8; HEADER_LEN]) -> io::Result<Self> {
+        let derive_error = |_| io::Error::other("cannot derive a sealing key");
+        let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &header[16..48]);
         let secret = salt.extract(key);
-        let okm = secret.expand(&[b"swarm archive frame"], &AES_256_GCM).map_err(failed)?;
-        Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), head, number: 0 })
+        let okm = secret.expand(&[b"swarm archive frame"], &AES_256_GCM).map_err(derive_error)?;
+        Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), header, number: 0 })
     }
 
     /// Nonce and bound context of the next frame. Each salt is used for one archive only, so the
     /// number alone never repeats under a key.
-    fn next(&mut self, kind: u8) -> (Nonce, [u8; HEAD + 1]) {
+    fn next(&mut self, kind: u8) -> (Nonce, [u8; HEADER_LEN + 1]) {
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.number.to_be_bytes());
         self.number += 1;
-        let mut context = [kind; HEAD + 1];
-        context[..HEAD].copy_from_slice(&self.head);
+        let mut context = [kind; HEADER_LEN + 1];
+        context[..HEADER_LEN].copy_from_slice(&self.header);
         (Nonce::assume_unique_for_key(nonce), context)
     }
 
@@ -240,22 +240,22 @@ impl Frames {
 
     fn read(&mut self, input: &mut impl Read) -> Result<(u8, Vec<u8>), ArchiveError> {
         let mut start = [0; 5];
-        if fill(input, &mut start)? < start.len() {
-            return Err(CUT);
+        if read_full(input, &mut start)? < start.len() {
+            return Err(TRUNCATED);
         }
         let [a, b, c, d, kind] = start;
         let length = u32::from_be_bytes([a, b, c, d]);
-        if length > FRAME_LIMIT {
-            return Err(NONSENSE);
+        if length > MAX_FRAME_SIZE {
+            return Err(MALFORMED);
         }
         let mut body = vec![0; length as usize];
-        if fill(input, &mut body)? < body.len() {
-            return Err(CUT);
+        if read_full(input, &mut body)? < body.len() {
+            return Err(TRUNCATED);
         }
         let (nonce, context) = self.next(kind);
-        let plain = self.key.open_in_place(nonce, Aad::from(context), &mut body);
-        let damaged = |_| ArchiveError::Damaged("a part of it does not open");
-        let length = plain.map_err(damaged)?.len();
+        let plaintext = self.key.open_in_place(nonce, Aad::from(context), &mut body);
+        let corrupted = |_| ArchiveError::Corrupted("a part of it does not open");
+        let length = plaintext.map_err(corrupted)?.len();
         body.truncate(length);
         Ok((kind, body))
     }

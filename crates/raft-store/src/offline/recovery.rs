@@ -50,44 +50,44 @@ impl OfflineReplica {
     /// Reads the folder `dir`. The database may repair itself: give it a copy where that matters.
     pub fn read(dir: &Path, data_keys: &DataKeys) -> Result<Self, StoreError> {
         let kind = Backend::default();
-        let path = dir.join(kind.file());
+        let path = dir.join(kind.file_name());
         if !path.exists() {
-            return Err(StoreError::Refused(format!("{} holds no manager's log", dir.display())));
+            return Err(StoreError::Rejected(format!("{} holds no manager's log", dir.display())));
         }
         let read = || -> std::io::Result<Self> {
             let sealer = Arc::new(Sealer::new(data_keys)?);
             let backend = backend::open(kind, dir)?;
-            let marks = offline::marks(&*backend, &sealer)?;
-            let mut tables = Tables::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
-            if marks.purged > tables.state.version {
-                let text = format!("{}: its snapshot is older than its log", dir.display());
-                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
+            let metadata = offline::read_metadata(&*backend, &sealer)?;
+            let mut tables = Replay::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
+            if metadata.purged > tables.state.version {
+                let message = format!("{}: its snapshot is older than its log", dir.display());
+                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
             }
-            let next = if tables.last.is_some() || marks.purged > 0 {
+            let next = if tables.last.is_some() || metadata.purged > 0 {
                 tables.state.version + 1
             } else {
                 0
             };
-            offline::scan(&*backend, &sealer, next, |entry| tables.follow(entry))?;
-            let identity = marks.identity.unwrap_or_default();
+            offline::scan(&*backend, &sealer, next, |entry| tables.apply_entry(entry))?;
+            let identity = metadata.identity.unwrap_or_default();
             Ok(Self {
                 node_id: identity.node_id,
-                term: marks.term,
+                term: metadata.term,
                 last_term: tables.last.map_or(0, |last| last.leader_id.term),
-                committed: marks.committed.max(tables.snapshot),
+                committed: metadata.committed.max(tables.snapshot),
                 members: tables.members(),
                 view: View(Arc::new(tables.state)),
             })
         };
         // The database panics at some kinds of damage.
-        let damaged = || StoreError::Fatal(format!("{} is damaged", path.display()));
+        let corrupted = || StoreError::Fatal(format!("{} is damaged", path.display()));
         let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
-        read.map_err(|_| damaged())?.map_err(|e| StoreError::Fatal(e.to_string()))
+        read.map_err(|_| corrupted())?.map_err(|e| StoreError::Fatal(e.to_string()))
     }
 }
 
 /// Tables brought forward entry by entry.
-struct Tables {
+struct Replay {
     state: State,
     last: Option<LogId>,
     membership: Membership,
@@ -95,7 +95,7 @@ struct Tables {
     snapshot: u64,
 }
 
-impl Tables {
+impl Replay {
     fn from_snapshot(file: SnapshotFile) -> std::io::Result<Self> {
         let Some((meta, state)) = file.read()? else {
             return Ok(Self {
@@ -113,7 +113,7 @@ impl Tables {
         })
     }
 
-    fn follow(&mut self, entry: Entry) -> std::io::Result<()> {
+    fn apply_entry(&mut self, entry: Entry) -> std::io::Result<()> {
         let index = entry.log_id.index;
         match entry.payload {
             EntryPayload::Blank => self.state.version = index,
@@ -123,8 +123,8 @@ impl Tables {
             }
             EntryPayload::Normal(command) => {
                 let command = RaftCommand::decode(command.0).map_err(|error| {
-                    let text = format!("log entry {index}: {error}");
-                    std::io::Error::new(std::io::ErrorKind::InvalidData, text)
+                    let message = format!("log entry {index}: {error}");
+                    std::io::Error::new(std::io::ErrorKind::InvalidData, message)
                 })?;
                 match apply(&self.state, command, index) {
                     Ok(applied) => self.state = State::clone(&applied.state),
@@ -146,12 +146,12 @@ impl Tables {
 pub fn amend<E: From<StoreError>>(
     view: &View,
     now_ns: i64,
-    decide: impl FnOnce(&mut Transaction) -> Result<(), E>,
+    mutate: impl FnOnce(&mut Transaction) -> Result<(), E>,
 ) -> Result<View, E> {
     let index = view.version() + 1;
     let mut transaction = Transaction::new(view.clone(), view.clone(), (index, now_ns));
-    decide(&mut transaction)?;
-    if transaction.cost().is_none() {
+    mutate(&mut transaction)?;
+    if transaction.encoded_size().is_none() {
         return Ok(view.clone());
     }
     let (View(mut state), _) = transaction.into_parts();
@@ -162,7 +162,7 @@ pub fn amend<E: From<StoreError>>(
 /// Writes into the empty folder `dir`, made if missing, a replica that is the only member of a new
 /// group and holds `view`. `term` must be newer than any that the tables were written in. All of it
 /// is on disk when this returns.
-pub fn found(
+pub fn create_group(
     dir: &Path,
     data_keys: &DataKeys,
     member: &Member,
@@ -170,25 +170,25 @@ pub fn found(
     view: &View,
 ) -> Result<(), StoreError> {
     let kind = Backend::default();
-    if dir.join(kind.file()).exists() {
-        let text = format!("{} holds a manager's log already", dir.display());
-        return Err(StoreError::Refused(text));
+    if dir.join(kind.file_name()).exists() {
+        let message = format!("{} holds a manager's log already", dir.display());
+        return Err(StoreError::Rejected(message));
     }
     let write = || -> std::io::Result<()> {
         std::fs::create_dir_all(dir)?;
         let sealer = Arc::new(Sealer::new(data_keys)?);
-        let at =
+        let log_id =
             LogId::new(openraft::vote::leader_id_std::CommittedLeaderId::new(term), view.version());
         let members = BTreeMap::from([(member.raft_id, member.into())]);
         let membership = Membership::new(vec![BTreeSet::from([member.raft_id])], members);
         let membership = membership.map_err(std::io::Error::other)?;
-        let last_membership = StoredMembership::new(Some(at), membership);
-        let meta = SnapshotMeta { last_log_id: Some(at), last_membership };
+        let last_membership = StoredMembership::new(Some(log_id), membership);
+        let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership };
         SnapshotFile::new(dir, Arc::clone(&sealer)).write(&meta, &view.0)?;
         // Last: without a log the folder does not count.
         let backend: Arc<dyn LogBackend> = backend::open(kind, dir)?;
         let identity = Identity { raft_id: member.raft_id, node_id: member.node_id.clone() };
-        offline::begin(&*backend, &sealer, &identity, &Vote::new(term, member.raft_id))
+        offline::initialize(&*backend, &sealer, &identity, &Vote::new(term, member.raft_id))
     };
     write().map_err(|e| StoreError::Fatal(format!("{}: {e}", dir.display())))
 }

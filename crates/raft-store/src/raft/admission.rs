@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use swarm_room::{Level, NoRoom};
+use swarm_disk::{InsufficientSpace, Level};
 
 use super::log::Log;
 use crate::disk::platform::Platform;
@@ -19,18 +19,18 @@ pub(crate) struct Admission {
 
 impl Admission {
     /// An error while the disk is as good as full.
-    pub(crate) fn check_disk(&self) -> Result<(), NoRoom> {
+    pub(crate) fn check_disk(&self) -> Result<(), InsufficientSpace> {
         // A disk that does not tell says so itself when it is written to.
-        let room = self.platform.room(&self.dir);
-        room.map_or(Ok(()), |room| room.check(Level::Full, 0))
+        let space = self.platform.disk_space(&self.dir);
+        space.map_or(Ok(()), |space| space.check(Level::Full, 0))
     }
 
     /// An error if a snapshot of so many bytes would have to wait for room. What waits is not answered, and
     /// a leader takes the replica for dead meanwhile.
-    pub(crate) fn check_snapshot(&self, bytes: u64) -> Result<(), NoRoom> {
-        let reach = self.platform.within_reach(&self.dir).unwrap_or(u64::MAX);
-        match (reach < bytes, self.platform.room(&self.dir)) {
-            (true, Ok(room)) => Err(NoRoom { room, wanted: bytes }),
+    pub(crate) fn check_snapshot(&self, bytes: u64) -> Result<(), InsufficientSpace> {
+        let writable = self.platform.writable_bytes(&self.dir).unwrap_or(u64::MAX);
+        match (writable < bytes, self.platform.disk_space(&self.dir)) {
+            (true, Ok(space)) => Err(InsufficientSpace { space, required: bytes }),
             _ => Ok(()),
         }
     }
@@ -38,12 +38,12 @@ impl Admission {
     /// An error if no entry is to be written now.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let disk = self.check_disk();
-        let reach = || self.platform.within_reach(&self.dir).unwrap_or(0);
-        if self.log.has_room(disk.is_err().then(reach)) {
+        let writable = || self.platform.writable_bytes(&self.dir).unwrap_or(0);
+        if self.log.has_capacity(disk.is_err().then(writable)) {
             Ok(())
         } else {
             Err(disk.map_or_else(StoreError::from, |()| {
-                StoreError::Refused("the log waits for its disk".to_owned())
+                StoreError::Rejected("the log waits for its disk".to_owned())
             }))
         }
     }

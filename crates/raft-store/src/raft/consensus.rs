@@ -13,11 +13,11 @@ use openraft::{Instant as _, RaftMetrics, ReadPolicy};
 use tokio::time::{Instant, timeout};
 
 use super::admission::Admission;
-use super::pacemaker::Pacemaker;
+use super::election_timer::ElectionTimer;
 use super::{Command, Raft, Types};
 use crate::error::StoreError;
 use crate::member::{Leadership, Member, MemberState};
-use crate::quorum::Votes;
+use crate::quorum::QuorumStatus;
 
 /// The error text once the core has stopped.
 pub(crate) const STOPPED: &str = "the raft core has stopped";
@@ -30,15 +30,15 @@ pub(crate) struct Consensus {
     pub(crate) resumed: bool,
     /// Whether there is room for what is proposed.
     pub(crate) admission: Admission,
-    pub(crate) pacemaker: Pacemaker,
+    pub(crate) timer: ElectionTimer,
     /// How long a write or a read may wait for a majority.
     pub(crate) commit_timeout: Duration,
 }
 
 /// Why a proposal was not applied.
-pub(crate) enum NotApplied {
+pub(crate) enum ProposeError {
     /// Nothing was changed: decide again.
-    Again(StoreError),
+    Retry(StoreError),
     Failed(StoreError),
 }
 
@@ -53,17 +53,17 @@ impl Consensus {
     }
 
     /// The term this replica leads, once all that was committed before it is applied here.
-    pub(crate) async fn leading(&self) -> Result<u64, StoreError> {
+    pub(crate) async fn leader_term(&self) -> Result<u64, StoreError> {
         let mut metrics = self.raft.metrics();
         let deadline = Instant::now() + self.commit_timeout;
         loop {
             {
-                let now = metrics.borrow_watched();
-                if !leads(&now) {
-                    return Err(StoreError::NotLeader { leader: leader_of(&now) });
+                let current = metrics.borrow_watched();
+                if !is_elected(&current) {
+                    return Err(StoreError::NotLeader { leader: current_leader(&current) });
                 }
-                if caught_up(&now) {
-                    return Ok(now.current_term);
+                if is_caught_up(&current) {
+                    return Ok(current.current_term);
                 }
             }
             match tokio::time::timeout_at(deadline, metrics.changed()).await {
@@ -75,22 +75,22 @@ impl Consensus {
     }
 
     /// As [`Self::leading`], but waits for the election first.
-    pub(crate) async fn leading_soon(&self) -> Result<(), StoreError> {
+    pub(crate) async fn wait_for_leadership(&self) -> Result<(), StoreError> {
         let elected = async {
             let mut metrics = self.raft.metrics();
-            while !leads(&metrics.borrow_watched()) {
+            while !is_elected(&metrics.borrow_watched()) {
                 metrics.changed().await.map_err(|_| StoreError::Fatal(STOPPED.to_owned()))?;
             }
-            self.leading().await.map(|_| ())
+            self.leader_term().await.map(|_| ())
         };
         timeout(self.commit_timeout, elected).await.unwrap_or_else(|_| Err(self.no_quorum()))
     }
 
     /// Whether this replica leads this term, with all applied that was committed before it.
-    pub(crate) fn leads_in(&self, term: u64) -> bool {
+    pub(crate) fn is_leader_in(&self, term: u64) -> bool {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow_watched();
-        leads(&now) && caught_up(&now) && now.current_term == term
+        let current = metrics.borrow_watched();
+        is_elected(&current) && is_caught_up(&current) && current.current_term == term
     }
 
     /// Index of the last entry of the log, 0 for an empty one. May lag a little.
@@ -100,30 +100,30 @@ impl Consensus {
 
     /// Proposes a command that was decided in `term`, and waits, however long, until it is applied
     /// here or never will be.
-    pub(crate) async fn propose(&self, term: u64, command: Command) -> Result<(), NotApplied> {
-        self.admission.check().map_err(NotApplied::Failed)?;
+    pub(crate) async fn propose(&self, term: u64, command: Command) -> Result<(), ProposeError> {
+        self.admission.check().map_err(ProposeError::Failed)?;
         let (responder, reply) = ProgressResponder::complete_only();
         let leader = CommittedLeaderId::new(term);
         let write = self.raft.write(command).with_leader(leader).responder(responder);
-        write.await.map_err(|fatal| failed(&fatal))?;
-        let reply = reply.await.map_err(|_| died())?;
-        let reply = reply.map_err(|error| self.refused(&error))?;
-        reply.data.0.map_err(NotApplied::Again)
+        write.await.map_err(|fatal| fatal_error(&fatal))?;
+        let reply = reply.await.map_err(|_| stopped_error())?;
+        let reply = reply.map_err(|error| self.map_write_error(&error))?;
+        reply.data.0.map_err(ProposeError::Retry)
     }
 
-    fn refused(&self, error: &ClientWriteError<Types>) -> NotApplied {
+    fn map_write_error(&self, error: &ClientWriteError<Types>) -> ProposeError {
         match error {
             // Leadership went away and came back between deciding and proposing.
             ClientWriteError::ForwardToLeader(forward)
                 if forward.leader_id == Some(self.raft_id) =>
             {
-                NotApplied::Again(self.forwarded(forward))
+                ProposeError::Retry(self.forward_error(forward))
             }
             ClientWriteError::ForwardToLeader(forward) => {
-                NotApplied::Failed(self.forwarded(forward))
+                ProposeError::Failed(self.forward_error(forward))
             }
             // Another leader took over; the command may have reached it.
-            _ => NotApplied::Failed(StoreError::Timeout { waited: self.commit_timeout }),
+            _ => ProposeError::Failed(StoreError::Timeout { waited: self.commit_timeout }),
         }
     }
 
@@ -133,12 +133,14 @@ impl Consensus {
     }
 
     /// Confirms what was decided in `term` and writes nothing: nobody else has led since.
-    pub(crate) async fn confirm(&self, term: u64) -> Result<(), NotApplied> {
+    pub(crate) async fn confirm(&self, term: u64) -> Result<(), ProposeError> {
         match self.barrier().await {
-            Ok(now) if now == term => Ok(()),
+            Ok(current_term) if current_term == term => Ok(()),
             // Leadership went away and came back.
-            Ok(_) => Err(NotApplied::Again(StoreError::Refused("another term has begun".into()))),
-            Err(error) => Err(NotApplied::Failed(error)),
+            Ok(_) => {
+                Err(ProposeError::Retry(StoreError::Rejected("another term has begun".into())))
+            }
+            Err(error) => Err(ProposeError::Failed(error)),
         }
     }
 
@@ -149,7 +151,7 @@ impl Consensus {
             // The index to read at belongs to the leadership that gave it.
             Ok(Ok(read)) => Ok(read.log_id().leader_id.term),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
-                Err(self.forwarded(&forward))
+                Err(self.forward_error(&forward))
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
                 Err(self.no_quorum())
@@ -158,15 +160,15 @@ impl Consensus {
         }
     }
 
-    pub(crate) fn forwarded(&self, forward: &ForwardToLeader<Types>) -> StoreError {
+    pub(crate) fn forward_error(&self, forward: &ForwardToLeader<Types>) -> StoreError {
         if let (Some(id), Some(address)) = (forward.leader_id, &forward.leader_node) {
             return StoreError::NotLeader { leader: Some(address.member(id)) };
         }
         let metrics = self.metrics();
-        if leads(&metrics) {
+        if is_elected(&metrics) {
             self.no_quorum()
         } else {
-            StoreError::NotLeader { leader: leader_of(&metrics) }
+            StoreError::NotLeader { leader: current_leader(&metrics) }
         }
     }
 
@@ -176,13 +178,14 @@ impl Consensus {
         let metrics = self.metrics();
         // While the voters are changed, a majority of the old ones and of the new ones must answer.
         let configs = metrics.membership_config.membership().get_joint_config();
-        let among = |voters: &BTreeSet<u64>| {
+        let status_for = |voters: &BTreeSet<u64>| {
             let voter = |m: &&MemberState| voters.contains(&m.member.raft_id);
-            Votes::of(members.iter().filter(voter))
+            QuorumStatus::new(members.iter().filter(voter))
         };
-        let votes: Vec<Votes<'_>> = configs.iter().map(among).collect();
-        let short = votes.iter().find(|votes| !votes.suffice()).or(votes.first());
-        let reason = short.map_or_else(|| "there are no managers".to_owned(), Votes::to_string);
+        let statuses: Vec<QuorumStatus<'_>> = configs.iter().map(status_for).collect();
+        let failing = statuses.iter().find(|statuses| !statuses.has_quorum()).or(statuses.first());
+        let reason =
+            failing.map_or_else(|| "there are no managers".to_owned(), QuorumStatus::to_string);
         StoreError::NoQuorum { reason }
     }
 
@@ -192,18 +195,20 @@ impl Consensus {
         let membership = metrics.membership_config.membership();
         // While it is let in or removed, a majority of either group must be had without it.
         let configs = membership.get_joint_config();
-        let (leads, lease) = (leads(&metrics), self.pacemaker.lease());
-        let answered = |id: &u64| match (&metrics.heartbeat, &metrics.replication) {
+        let (is_leader, lease) = (is_elected(&metrics), self.timer.lease());
+        let is_reachable = |id: &u64| match (&metrics.heartbeat, &metrics.replication) {
             _ if *id == self.raft_id => true,
-            (Some(heartbeat), _) if leads => {
-                heartbeat.get(id).copied().flatten().is_some_and(|at| at.elapsed() < lease)
-            }
+            (Some(heartbeat), _) if is_leader => heartbeat
+                .get(id)
+                .copied()
+                .flatten()
+                .is_some_and(|acked_at| acked_at.elapsed() < lease),
             _ => metrics.current_leader == Some(*id),
         };
         let states = membership.nodes().map(|(id, address)| MemberState {
             member: address.member(*id),
             voter: configs.iter().all(|voters| voters.contains(id)),
-            reachable: answered(id),
+            reachable: is_reachable(id),
             is_leader: metrics.current_leader == Some(*id),
         });
         states.collect()
@@ -212,50 +217,53 @@ impl Consensus {
     /// Who is in the group and where, ordered by Raft id.
     pub(crate) fn group(&self) -> Vec<Member> {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow_watched();
-        now.membership_config.nodes().map(|(id, address)| address.member(*id)).collect()
+        let current = metrics.borrow_watched();
+        current.membership_config.nodes().map(|(id, address)| address.member(*id)).collect()
     }
 
     /// Index up to which each member's log is known to equal the leader's; empty on others.
-    pub(crate) fn matched(&self) -> BTreeMap<u64, u64> {
+    pub(crate) fn match_indexes(&self) -> BTreeMap<u64, u64> {
         let replication = self.metrics().replication.unwrap_or_default();
-        replication.into_iter().filter_map(|(id, at)| Some((id, at?.index))).collect()
+        replication.into_iter().filter_map(|(id, log_id)| Some((id, log_id?.index))).collect()
     }
 
     /// Who leads. This replica counts as leading only while a majority answers it.
     pub(crate) fn leadership(&self) -> Leadership {
         let metrics = self.metrics();
-        let alone = metrics.membership_config.voter_ids().eq([self.raft_id]);
-        let lease = self.pacemaker.lease();
-        let confirmed =
-            alone || metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() < lease);
-        let is_leader = leads(&metrics) && caught_up(&metrics) && confirmed;
-        let elsewhere = metrics.current_leader.is_some_and(|id| id != self.raft_id);
-        let leader = if is_leader || elsewhere { leader_of(&metrics) } else { None };
+        let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
+        let lease = self.timer.lease();
+        let confirmed = is_sole_voter
+            || metrics
+                .last_quorum_acked
+                .as_ref()
+                .is_some_and(|acked_at| acked_at.elapsed() < lease);
+        let is_leader = is_elected(&metrics) && is_caught_up(&metrics) && confirmed;
+        let is_remote = metrics.current_leader.is_some_and(|id| id != self.raft_id);
+        let leader = if is_leader || is_remote { current_leader(&metrics) } else { None };
         Leadership { term: metrics.current_term, leader, is_leader }
     }
 }
 
 /// Whether this replica was elected and knows of no later election.
-pub(crate) fn leads(metrics: &RaftMetrics<Types>) -> bool {
+pub(crate) fn is_elected(metrics: &RaftMetrics<Types>) -> bool {
     metrics.state.is_leader() && metrics.current_leader == Some(metrics.id)
 }
 
 /// Whether an entry of the current term is applied: then all before it is.
-fn caught_up(metrics: &RaftMetrics<Types>) -> bool {
-    metrics.last_applied.is_some_and(|at| at.leader_id.term == metrics.current_term)
+fn is_caught_up(metrics: &RaftMetrics<Types>) -> bool {
+    metrics.last_applied.is_some_and(|log_id| log_id.leader_id.term == metrics.current_term)
 }
 
-fn leader_of(metrics: &RaftMetrics<Types>) -> Option<Member> {
+fn current_leader(metrics: &RaftMetrics<Types>) -> Option<Member> {
     let id = metrics.current_leader?;
     let address = metrics.membership_config.membership().get_node(&id)?;
     Some(address.member(id))
 }
 
-fn failed(fatal: &Fatal<Types>) -> NotApplied {
-    NotApplied::Failed(StoreError::Fatal(fatal.to_string()))
+fn fatal_error(fatal: &Fatal<Types>) -> ProposeError {
+    ProposeError::Failed(StoreError::Fatal(fatal.to_string()))
 }
 
-fn died() -> NotApplied {
-    NotApplied::Failed(StoreError::Fatal(STOPPED.to_owned()))
+fn stopped_error() -> ProposeError {
+    ProposeError::Failed(StoreError::Fatal(STOPPED.to_owned()))
 }

@@ -20,13 +20,13 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::change::Change;
-use self::sizes::Sizes;
+use self::sizes::EntrySizes;
 use self::writer::{Job, Writer};
 use super::wire::{EntryRecord, Identity, Position, VoteRecord};
 use super::{Entry, LogId, Types, Vote};
 use crate::disk::database::{LogBackend, Write};
 use crate::disk::platform::Platform;
-use crate::disk::seal::{Damage, Sealer};
+use crate::disk::seal::{RecordError, Sealer};
 
 mod change;
 mod full_disk;
@@ -49,7 +49,7 @@ const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const IDENTITY: &str = "identity";
 /// All named records.
-const NAMES: [&str; 4] = [VOTE, COMMITTED, PURGED, IDENTITY];
+const RECORD_NAMES: [&str; 4] = [VOTE, COMMITTED, PURGED, IDENTITY];
 
 /// The log. Copies share it.
 #[derive(Clone)]
@@ -73,7 +73,7 @@ struct Tail {
     entries: BTreeMap<u64, Entry>,
     bytes: usize,
     /// Of all entries, also those that are only on disk.
-    sizes: Sizes,
+    sizes: EntrySizes,
     /// Entries below this index are on disk.
     durable: u64,
     last: Option<LogId>,
@@ -82,21 +82,21 @@ struct Tail {
     committed: Option<LogId>,
     /// `committed` is newer than on disk: it goes there with the next batch, never with an fsync of
     /// its own.
-    committed_is_news: bool,
+    committed_dirty: bool,
 }
 
 impl Tail {
     fn push(&mut self, entry: Entry) {
-        self.bytes += weight(&entry);
-        self.sizes.push(entry.log_id.index, weight(&entry));
+        self.bytes += entry_size(&entry);
+        self.sizes.push(entry.log_id.index, entry_size(&entry));
         self.last = Some(entry.log_id);
         self.entries.insert(entry.log_id.index, entry);
     }
 
-    fn take(&mut self, range: impl RangeBounds<u64>) {
-        let gone: Vec<u64> = self.entries.range(range).map(|(index, _)| *index).collect();
-        for index in gone {
-            self.bytes -= self.entries.remove(&index).as_ref().map_or(0, weight);
+    fn remove_range(&mut self, range: impl RangeBounds<u64>) {
+        let indexes: Vec<u64> = self.entries.range(range).map(|(index, _)| *index).collect();
+        for index in indexes {
+            self.bytes -= self.entries.remove(&index).as_ref().map_or(0, entry_size);
         }
     }
 
@@ -106,7 +106,7 @@ impl Tail {
             match self.entries.first_key_value() {
                 Some((index, _)) if *index < self.durable => {
                     let index = *index;
-                    self.take(..=index);
+                    self.remove_range(..=index);
                 }
                 _ => break,
             }
@@ -114,7 +114,7 @@ impl Tail {
     }
 }
 
-fn weight(entry: &Entry) -> usize {
+fn entry_size(entry: &Entry) -> usize {
     // The constant stands for the map's own cost per entry.
     64 + match &entry.payload {
         EntryPayload::Normal(command) => command.0.len(),
@@ -122,36 +122,36 @@ fn weight(entry: &Entry) -> usize {
     }
 }
 
-fn place(index: u64) -> [u8; 12] {
+fn entry_context(index: u64) -> [u8; 12] {
     let mut context = *b"log\0........";
     context[4..].copy_from_slice(&index.to_be_bytes());
     context
 }
 
-fn damaged(path: &Path, what: &str, damage: Damage) -> io::Error {
-    let text = format!("{} is damaged: {what}: {damage}", path.display());
-    io::Error::new(io::ErrorKind::InvalidData, text)
+fn corruption_error(path: &Path, subject: &str, error: RecordError) -> io::Error {
+    let message = format!("{} is damaged: {subject}: {error}", path.display());
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-fn named<M: Message + Default>(
+fn read_named<M: Message + Default>(
     backend: &dyn LogBackend,
     sealer: &Sealer,
     name: &str,
 ) -> io::Result<Option<M>> {
     let Some(record) = backend.get(name)? else { return Ok(None) };
-    let plain = sealer.open(name.as_bytes(), &record);
-    let plain = plain.map_err(|e| damaged(backend.path(), name, e))?;
-    let message = M::decode(&*plain);
-    message.map(Some).map_err(|_| damaged(backend.path(), name, Damage::Content))
+    let plaintext = sealer.open(name.as_bytes(), &record);
+    let plaintext = plaintext.map_err(|e| corruption_error(backend.path(), name, e))?;
+    let message = M::decode(&*plaintext);
+    message.map(Some).map_err(|_| corruption_error(backend.path(), name, RecordError::Malformed))
 }
 
-fn entry_of(path: &Path, sealer: &Sealer, index: u64, record: &[u8]) -> io::Result<Entry> {
-    let bad = |damage| damaged(path, &format!("log entry {index}"), damage);
-    let plain = sealer.open(&place(index), record).map_err(bad)?;
-    let record = EntryRecord::decode(&*plain).map_err(|_| bad(Damage::Content))?;
-    let entry = record.entry().map_err(|_| bad(Damage::Content))?;
+fn decode_entry(path: &Path, sealer: &Sealer, index: u64, record: &[u8]) -> io::Result<Entry> {
+    let to_error = |error| corruption_error(path, &format!("log entry {index}"), error);
+    let plaintext = sealer.open(&entry_context(index), record).map_err(to_error)?;
+    let record = EntryRecord::decode(&*plaintext).map_err(|_| to_error(RecordError::Malformed))?;
+    let entry = record.entry().map_err(|_| to_error(RecordError::Malformed))?;
     if entry.log_id.index != index {
-        return Err(bad(Damage::Content));
+        return Err(to_error(RecordError::Malformed));
     }
     Ok(entry)
 }
@@ -165,7 +165,7 @@ impl Log {
         sealer: Arc<Sealer>,
         fatal: watch::Sender<Option<String>>,
     ) -> io::Result<(Self, Option<Identity>)> {
-        let identity = named(&*backend, &sealer, IDENTITY)?;
+        let identity = read_named(&*backend, &sealer, IDENTITY)?;
         let tail = restore(&*backend, &sealer)?;
         let (jobs, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
@@ -177,14 +177,14 @@ impl Log {
             fatal,
             closing: AtomicBool::new(false),
         });
-        backend.wait_when_full(true);
+        backend.set_wait_when_full(true);
         Writer::start(&platform, Arc::downgrade(&shared), backend, queue)?;
         Ok((Self(shared), identity))
     }
 
     /// Settles whose log it is.
     pub(crate) async fn set_identity(&self, identity: &Identity) -> io::Result<()> {
-        self.set(IDENTITY, identity.encode_to_vec()).await
+        self.write_named(IDENTITY, identity.encode_to_vec()).await
     }
 
     /// Writes what waits, stops the writer and closes the file.
@@ -204,38 +204,38 @@ impl Log {
         while let Some(index) = from {
             let (done, result) = oneshot::channel();
             self.send(Job::Reseal(index, done))?;
-            from = result.await.unwrap_or_else(|_| Err(stopped()))?;
+            from = result.await.unwrap_or_else(|_| Err(closed_error()))?;
         }
         Ok(())
     }
 
     /// Index of the last entry that is only in a snapshot.
     pub(crate) fn purged(&self) -> Option<u64> {
-        self.0.tail().purged.map(|at| at.index)
+        self.0.tail().purged.map(|log_id| log_id.index)
     }
 
     /// Bytes of the entries behind this index.
-    pub(crate) fn bytes_behind(&self, index: Option<u64>) -> u64 {
-        self.0.tail().sizes.behind(index)
+    pub(crate) fn bytes_after(&self, index: Option<u64>) -> u64 {
+        self.0.tail().sizes.bytes_after(index)
     }
 
     /// The last entry that must go for no more than `bytes` to be left, if any must.
-    pub(crate) fn excess(&self, bytes: u64) -> Option<u64> {
-        self.0.tail().sizes.excess(bytes)
+    pub(crate) fn purge_index(&self, bytes: u64) -> Option<u64> {
+        self.0.tail().sizes.purge_index(bytes)
     }
 
-    async fn set(&self, name: &'static str, plain: Vec<u8>) -> io::Result<()> {
-        self.run(vec![Change::Set { name, plain }]).await
+    async fn write_named(&self, name: &'static str, plaintext: Vec<u8>) -> io::Result<()> {
+        self.write_changes(vec![Change::Set { name, plaintext }]).await
     }
 
-    async fn run(&self, changes: Vec<Change>) -> io::Result<()> {
+    async fn write_changes(&self, changes: Vec<Change>) -> io::Result<()> {
         let (done, result) = oneshot::channel();
         self.send(Job::Change(changes, done))?;
-        result.await.unwrap_or_else(|_| Err(stopped()))
+        result.await.unwrap_or_else(|_| Err(closed_error()))
     }
 
     fn send(&self, job: Job) -> io::Result<()> {
-        self.0.jobs.send(job).map_err(|_| stopped())
+        self.0.jobs.send(job).map_err(|_| closed_error())
     }
 
     /// Entries from `from` up to, not including, `to`; stops once `limit` bytes are reached.
@@ -250,10 +250,10 @@ impl Log {
             return Ok(cached);
         }
         let shared = Arc::clone(&self.0);
-        let upto = cached_from.min(to);
-        let older = self.0.platform.blocking(move || shared.read_disk(from, upto, limit));
+        let end = cached_from.min(to);
+        let older = self.0.platform.blocking(move || shared.read_disk(from, end, limit));
         let mut entries = older.await??;
-        let bytes: usize = entries.iter().map(weight).sum();
+        let bytes: usize = entries.iter().map(entry_size).sum();
         if bytes < limit && entries.last().is_none_or(|e| e.log_id.index + 1 == cached_from) {
             entries.append(&mut cached);
         }
@@ -261,18 +261,18 @@ impl Log {
     }
 }
 
-fn stopped() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::other("the log is closed")
 }
 
 fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
-    let purged = named::<Position>(backend, sealer, PURGED)?.map(LogId::from);
+    let purged = read_named::<Position>(backend, sealer, PURGED)?.map(LogId::from);
     let mut tail = Tail {
         purged,
         last: purged,
-        vote: named::<VoteRecord>(backend, sealer, VOTE)?.map(Vote::from),
-        committed: named::<Position>(backend, sealer, COMMITTED)?.map(LogId::from),
-        sizes: Sizes::from(purged.map_or(0, |p| p.index + 1)),
+        vote: read_named::<VoteRecord>(backend, sealer, VOTE)?.map(Vote::from),
+        committed: read_named::<Position>(backend, sealer, COMMITTED)?.map(LogId::from),
+        sizes: EntrySizes::starting_at(purged.map_or(0, |p| p.index + 1)),
         ..Tail::default()
     };
     // Whatever is older than the purge mark does not count, even if it is still there.
@@ -284,10 +284,10 @@ fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
         }
         for (index, record) in records {
             if index != next {
-                let what = format!("log entries before {index} are missing");
-                return Err(damaged(backend.path(), &what, Damage::Content));
+                let reason = format!("log entries before {index} are missing");
+                return Err(corruption_error(backend.path(), &reason, RecordError::Malformed));
             }
-            tail.push(entry_of(backend.path(), sealer, index, &record)?);
+            tail.push(decode_entry(backend.path(), sealer, index, &record)?);
             next = index + 1;
         }
         tail.durable = next;
@@ -299,18 +299,19 @@ fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
 
 /// Records under earlier data keys, from this entry on, sealed anew; and where to go on. The named
 /// ones come with the first entry.
-fn outdated(
+fn reseal_batch(
     backend: &dyn LogBackend,
     sealer: &Sealer,
     from: u64,
 ) -> io::Result<(Vec<Write>, Option<u64>)> {
-    let at = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", backend.path().display()));
+    let with_path =
+        |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", backend.path().display()));
     let mut writes = Vec::new();
     if from == 0 {
-        for name in NAMES {
+        for name in RECORD_NAMES {
             let record = backend.get(name)?.filter(|record| sealer.is_outdated(record));
             if let Some(record) = record {
-                let record = sealer.reseal(name.as_bytes(), &record).map_err(at)?;
+                let record = sealer.reseal(name.as_bytes(), &record).map_err(with_path)?;
                 writes.push(Write::Set { name, record });
             }
         }
@@ -318,7 +319,7 @@ fn outdated(
     let mut next = None;
     for (index, record) in backend.read(from, u64::MAX, SCAN_BYTES)? {
         if sealer.is_outdated(&record) {
-            let record = sealer.reseal(&place(index), &record).map_err(at)?;
+            let record = sealer.reseal(&entry_context(index), &record).map_err(with_path)?;
             writes.push(Write::Put { index, record });
         }
         next = Some(index + 1);
@@ -346,7 +347,7 @@ impl Tail {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (_, entry) in self.entries.range(from.max(start)..to.max(from.max(start))) {
-            bytes += weight(entry);
+            bytes += entry_size(entry);
             entries.push(entry.clone());
             if bytes >= limit {
                 break;
@@ -363,14 +364,14 @@ impl Shared {
 
     fn backend(&self) -> io::Result<Arc<dyn LogBackend>> {
         let backend = self.backend.lock();
-        backend.clone().ok_or_else(stopped)
+        backend.clone().ok_or_else(closed_error)
     }
 
     fn read_disk(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
         let backend = self.backend()?;
         let read = || -> io::Result<Vec<Entry>> {
             let open = |(index, record): (u64, Vec<u8>)| {
-                entry_of(backend.path(), &self.sealer, index, &record)
+                decode_entry(backend.path(), &self.sealer, index, &record)
             };
             backend.read(from, to, limit)?.into_iter().map(open).collect()
         };
@@ -428,7 +429,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.set(VOTE, VoteRecord::from(vote).encode_to_vec()).await?;
+        self.write_named(VOTE, VoteRecord::from(vote).encode_to_vec()).await?;
         self.0.tail().vote = Some(*vote);
         Ok(())
     }
@@ -436,7 +437,7 @@ impl RaftLogStorage<Types> for Log {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut tail = self.0.tail();
         tail.committed = committed;
-        tail.committed_is_news = true;
+        tail.committed_dirty = true;
         Ok(())
     }
 
@@ -459,9 +460,9 @@ impl RaftLogStorage<Types> for Log {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |l| l.index + 1);
-        self.run(vec![Change::TruncateFrom(from)]).await?;
+        self.write_changes(vec![Change::TruncateFrom(from)]).await?;
         let mut tail = self.0.tail();
-        tail.take(from..);
+        tail.remove_range(from..);
         tail.sizes.truncate(from);
         tail.durable = tail.durable.min(from);
         if tail.last.is_some_and(|l| l.index >= from) {
@@ -470,21 +471,21 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let plain = Position::from(&upto).encode_to_vec();
-        let mark = Change::Set { name: PURGED, plain };
+    async fn purge(&mut self, last_purged: LogId) -> io::Result<()> {
+        let plaintext = Position::from(&last_purged).encode_to_vec();
+        let marker = Change::Set { name: PURGED, plaintext };
         // The core sends and answers nothing while it waits for this call, so nobody waits for the disk. Whatever is written
         // later lies behind it there, and a log that a crash leaves unpurged is purged again.
         let (done, _) = oneshot::channel();
-        self.send(Job::Change(vec![Change::PurgeTo(upto.index), mark], done))?;
+        self.send(Job::Change(vec![Change::PurgeTo(last_purged.index), marker], done))?;
         let mut tail = self.0.tail();
-        tail.take(..=upto.index);
-        tail.sizes.purge(upto.index);
-        tail.purged = Some(upto);
+        tail.remove_range(..=last_purged.index);
+        tail.sizes.purge(last_purged.index);
+        tail.purged = Some(last_purged);
         // A purge after a snapshot from the leader may go beyond the log.
-        if tail.last.is_none_or(|last| last.index <= upto.index) {
-            tail.last = Some(upto);
-            tail.durable = upto.index + 1;
+        if tail.last.is_none_or(|last| last.index <= last_purged.index) {
+            tail.last = Some(last_purged);
+            tail.durable = last_purged.index + 1;
         }
         Ok(())
     }

@@ -10,37 +10,37 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Types;
-use super::consensus::{Consensus, STOPPED, leads};
+use super::consensus::{Consensus, STOPPED, is_elected};
 use crate::error::StoreError;
 use crate::member::{Member, MemberState};
 use crate::quorum::Removal;
 
 /// How long a new member may take to catch up with the log; a snapshot may have to go to it first.
-const CATCH_UP: Duration = Duration::from_secs(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Refuses a removal after which no majority would answer.
 pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<(), StoreError> {
-    let goes = |m: &MemberState| m.member.raft_id == target.raft_id;
-    if !members.iter().any(|m| m.voter && goes(m)) {
+    let is_target = |m: &MemberState| m.member.raft_id == target.raft_id;
+    if !members.iter().any(|m| m.voter && is_target(m)) {
         return Ok(());
     }
-    let removal = Removal::of(members, goes);
+    let removal = Removal::new(members, is_target);
     let name = &target.node_id;
-    if removal.left == 0 {
-        let text = format!("manager {name} is the last one: without it there is no cluster");
-        return Err(StoreError::Refused(text));
+    if removal.remaining == 0 {
+        let message = format!("manager {name} is the last one: without it there is no cluster");
+        return Err(StoreError::Rejected(message));
     }
     if removal.keeps_quorum() {
         return Ok(());
     }
-    let silent: Vec<&str> = members
+    let unreachable: Vec<&str> = members
         .iter()
-        .filter(|m| m.voter && !goes(m) && !m.reachable)
+        .filter(|m| m.voter && !is_target(m) && !m.reachable)
         .map(|m| m.member.node_id.as_str())
         .collect();
-    Err(StoreError::Refused(format!(
+    Err(StoreError::Rejected(format!(
         "removing manager {name} would lose the quorum ({removal}); bring back or remove first: {}",
-        silent.join(", ")
+        unreachable.join(", ")
     )))
 }
 
@@ -49,16 +49,16 @@ impl Consensus {
     /// under this Raft id gets its new address; one known under this node id but another Raft id
     /// has lost its log and is removed first.
     pub(crate) async fn add_member(&self, member: &Member) -> Result<(), StoreError> {
-        self.leading().await?;
+        self.leader_term().await?;
         let members = self.members();
-        let known = members.iter().find(|m| m.member.raft_id == member.raft_id);
-        if let Some(known) = known
-            && known.member != *member
+        let existing = members.iter().find(|m| m.member.raft_id == member.raft_id);
+        if let Some(existing) = existing
+            && existing.member != *member
         {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
-            self.change(ChangeMembers::SetNodes(nodes), true).await?;
+            self.change_membership(ChangeMembers::SetNodes(nodes), true).await?;
         }
-        if known.is_some_and(|known| known.voter) {
+        if existing.is_some_and(|existing| existing.voter) {
             return Ok(());
         }
         let stale = |m: &&MemberState| {
@@ -67,43 +67,45 @@ impl Consensus {
         // Collected: a filter held while waiting would tie the future to one thread.
         let stale: Vec<&MemberState> = members.iter().filter(stale).collect();
         for stale in stale {
-            self.drop_member(stale).await?;
+            self.evict_member(stale).await?;
         }
-        if known.is_none() {
+        if existing.is_none() {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
-            self.change(ChangeMembers::AddNodes(nodes), true).await?;
+            self.change_membership(ChangeMembers::AddNodes(nodes), true).await?;
         }
-        if let Err(error) = self.wait_for(member).await {
+        if let Err(error) = self.wait_for_catch_up(member).await {
             let ids = BTreeSet::from([member.raft_id]);
-            self.change(ChangeMembers::RemoveNodes(ids), false).await?;
+            self.change_membership(ChangeMembers::RemoveNodes(ids), false).await?;
             return Err(error);
         }
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([member.raft_id])), true).await
+        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([member.raft_id])), true)
+            .await
     }
 
-    async fn wait_for(&self, member: &Member) -> Result<(), StoreError> {
+    async fn wait_for_catch_up(&self, member: &Member) -> Result<(), StoreError> {
         let mut metrics = self.raft.metrics();
-        let deadline = Instant::now() + CATCH_UP;
-        let goal = self.metrics().last_log_index.unwrap_or(0);
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let target_index = self.metrics().last_log_index.unwrap_or(0);
         loop {
-            if self.matched().get(&member.raft_id).is_some_and(|at| *at >= goal) {
+            if self.match_indexes().get(&member.raft_id).is_some_and(|index| *index >= target_index)
+            {
                 return Ok(());
             }
-            if !leads(&metrics.borrow_watched()) {
-                return Err(self.forwarded(&openraft::errors::ForwardToLeader::empty()));
+            if !is_elected(&metrics.borrow_watched()) {
+                return Err(self.forward_error(&openraft::errors::ForwardToLeader::empty()));
             }
             match timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
                 Err(_) => {
-                    let text = format!(
+                    let message = format!(
                         "manager {} at {} did not catch up within {} s: check that this manager \
                          can reach that address",
                         member.node_id,
                         member.addr,
-                        CATCH_UP.as_secs()
+                        CATCH_UP_TIMEOUT.as_secs()
                     );
-                    return Err(StoreError::Refused(text));
+                    return Err(StoreError::Rejected(message));
                 }
             }
         }
@@ -112,7 +114,7 @@ impl Consensus {
     /// Removes the member on this node. A leader asked to remove itself hands over first and names
     /// its successor.
     pub(crate) async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
-        self.leading().await?;
+        self.leader_term().await?;
         let members = self.members();
         let on_node: Vec<&MemberState> =
             members.iter().filter(|m| m.member.node_id == node_id).collect();
@@ -120,33 +122,33 @@ impl Consensus {
             return Err(StoreError::NotFound { kind: "manager", id: node_id.to_owned() });
         }
         for target in on_node {
-            self.drop_member(target).await?;
+            self.evict_member(target).await?;
         }
         Ok(())
     }
 
     /// A new leader has not heard of all yet: waits for the others before it calls them silent.
-    async fn heard_of_all_but(&self, target: u64) {
+    async fn wait_for_heartbeats(&self, target: u64) {
         let mut metrics = self.raft.metrics();
-        let all_heard = async {
+        let all_responded = async {
             loop {
-                let heard = {
-                    let now = metrics.borrow_watched();
-                    let mut others =
-                        now.heartbeat.iter().flatten().filter(|(id, _)| **id != target);
-                    others.all(|(_, at)| at.is_some())
+                let responded = {
+                    let current = metrics.borrow_watched();
+                    let mut peers =
+                        current.heartbeat.iter().flatten().filter(|(id, _)| **id != target);
+                    peers.all(|(_, acked_at)| acked_at.is_some())
                 };
-                if heard || metrics.changed().await.is_err() {
+                if responded || metrics.changed().await.is_err() {
                     return;
                 }
             }
         };
         // Later it is silence.
-        let _ = timeout(self.pacemaker.lease(), all_heard).await;
+        let _ = timeout(self.timer.lease(), all_responded).await;
     }
 
-    async fn drop_member(&self, target: &MemberState) -> Result<(), StoreError> {
-        self.heard_of_all_but(target.member.raft_id).await;
+    async fn evict_member(&self, target: &MemberState) -> Result<(), StoreError> {
+        self.wait_for_heartbeats(target.member.raft_id).await;
         check_removal(&self.members(), &target.member)?;
         if target.member.raft_id == self.raft_id {
             let leader = Some(self.transfer_leadership(|_| true).await?);
@@ -154,9 +156,9 @@ impl Consensus {
         }
         let ids = BTreeSet::from([target.member.raft_id]);
         if target.voter {
-            self.change(ChangeMembers::RemoveVoters(ids), false).await
+            self.change_membership(ChangeMembers::RemoveVoters(ids), false).await
         } else {
-            self.change(ChangeMembers::RemoveNodes(ids), false).await
+            self.change_membership(ChangeMembers::RemoveNodes(ids), false).await
         }
     }
 
@@ -164,19 +166,19 @@ impl Consensus {
     /// is.
     pub(crate) async fn transfer_leadership(
         &self,
-        fit: impl Fn(&Member) -> bool + Send,
+        is_eligible: impl Fn(&Member) -> bool + Send,
     ) -> Result<Member, StoreError> {
-        self.leading().await?;
-        let matched = self.matched();
+        self.leader_term().await?;
+        let matched = self.match_indexes();
         let successors = self
             .members()
             .into_iter()
             .filter(|m| m.voter && m.reachable && m.member.raft_id != self.raft_id)
-            .filter(|m| fit(&m.member));
+            .filter(|m| is_eligible(&m.member));
         let successor = successors.max_by_key(|m| matched.get(&m.member.raft_id).copied());
         let Some(successor) = successor else {
-            let text = "there is no other manager that answers and could lead";
-            return Err(StoreError::Refused(text.to_owned()));
+            let message = "there is no other manager that answers and could lead";
+            return Err(StoreError::Rejected(message.to_owned()));
         };
         let id = successor.member.raft_id;
         let fatal = |e: openraft::errors::Fatal<Types>| StoreError::Fatal(e.to_string());
@@ -192,8 +194,8 @@ impl Consensus {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
                 Err(_) => {
-                    let text = format!("manager {} did not take over", successor.member.node_id);
-                    return Err(StoreError::Refused(text));
+                    let message = format!("manager {} did not take over", successor.member.node_id);
+                    return Err(StoreError::Rejected(message));
                 }
             }
         }
@@ -201,35 +203,35 @@ impl Consensus {
 
     /// Brings a change of voters to its end that whoever asked for it has given up, or the leader
     /// before: until then it needs a majority of the old voters and of the new ones.
-    pub(crate) async fn finish_change(&self) -> Result<(), StoreError> {
-        if self.leads_joint() {
-            self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
+    pub(crate) async fn finish_joint_consensus(&self) -> Result<(), StoreError> {
+        if self.is_joint_leader() {
+            self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
         } else {
             Ok(())
         }
     }
 
     /// Whether this replica leads a group whose voters are being changed.
-    pub(crate) fn leads_joint(&self) -> bool {
+    pub(crate) fn is_joint_leader(&self) -> bool {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow_watched();
-        leads(&now) && now.membership_config.membership().get_joint_config().len() > 1
+        let current = metrics.borrow_watched();
+        is_elected(&current) && current.membership_config.membership().get_joint_config().len() > 1
     }
 
-    pub(crate) async fn change(
+    pub(crate) async fn change_membership(
         &self,
         change: ChangeMembers<u64, crate::raft::NodeAddress>,
         retain: bool,
     ) -> Result<(), StoreError> {
-        let waited = CATCH_UP;
+        let waited = CATCH_UP_TIMEOUT;
         match timeout(waited, self.raft.change_membership(change, retain)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::Fatal(fatal))) => Err(StoreError::Fatal(fatal.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                Err(self.forwarded(&forward))
+                Err(self.forward_error(&forward))
             }
             Ok(Err(RaftError::APIError(error))) => {
-                Err(StoreError::Refused(format!("the managers' group was not changed: {error}")))
+                Err(StoreError::Rejected(format!("the managers' group was not changed: {error}")))
             }
             Err(_) => Err(StoreError::Timeout { waited }),
         }
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_keeps_the_quorum_is_allowed() {
+    fn allows_removal_that_keeps_quorum() {
         let healthy = group(&[true, true, true]);
         check_removal(&healthy, &healthy[1].member).unwrap();
         let one_down = group(&[true, true, false]);
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_loses_the_quorum_is_refused_with_the_arithmetic() {
+    fn rejects_removal_that_loses_quorum() {
         let one_down = group(&[true, true, false]);
         let error = check_removal(&one_down, &one_down[1].member).unwrap_err().to_string();
         assert_eq!(

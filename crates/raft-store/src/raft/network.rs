@@ -12,13 +12,13 @@ use openraft::raft::{
 };
 use prost::Message;
 
-use super::pacemaker::Pacemaker;
-use super::snapshot::{chunks, count};
+use super::election_timer::ElectionTimer;
+use super::snapshot::{chunks, item_count};
 use super::state_machine::StateSnapshot;
 use super::wire;
 use super::wire::{
-    AppendAnswer, AppendCall, Cover, Heartbeat, SnapshotAnswer, SnapshotBegin, SnapshotEnd,
-    SnapshotFrame, TransferAnswer, TransferCall, Undecodable, VoteAnswer, VoteCall,
+    AppendCall, AppendReply, Heartbeat, SnapshotBegin, SnapshotEnd, SnapshotFrame, SnapshotHeader,
+    SnapshotReply, TransferCall, TransferReply, VoteCall, VoteReply, WireError,
 };
 use super::{NodeAddress, Snapshot, SnapshotMeta, Types, Vote};
 use crate::disk::platform::{Platform, Sink};
@@ -29,23 +29,23 @@ use crate::transport::{RaftRpc, Transport, TransportError};
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes [`Peer`]s.
-pub(crate) struct Peers {
+pub(crate) struct PeerFactory {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) platform: Platform,
-    pub(crate) pacemaker: Pacemaker,
+    pub(crate) timer: ElectionTimer,
 }
 
-impl RaftNetworkFactory<Types> for Peers {
+impl RaftNetworkFactory<Types> for PeerFactory {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, address: &NodeAddress) -> Peer {
         let (transport, platform) = (Arc::clone(&self.transport), self.platform.clone());
-        Peer { transport, platform, target: address.member(target), pacemaker: None }
+        Peer { transport, platform, target: address.member(target), timer: None }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, address: &NodeAddress) -> Peer {
-        let pacemaker = Some(self.pacemaker.clone());
-        Peer { pacemaker, ..self.new_client(target, address).await }
+        let timer = Some(self.timer.clone());
+        Peer { timer, ..self.new_client(target, address).await }
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Peer {
     platform: Platform,
     target: Member,
     /// Only where nothing but heartbeats is sent.
-    pacemaker: Option<Pacemaker>,
+    timer: Option<ElectionTimer>,
 }
 
 type Rpc<T> = Result<T, RPCError<Types>>;
@@ -68,18 +68,18 @@ impl Peer {
         limit: Duration,
     ) -> Rpc<M> {
         let call = self.transport.call(&self.target, rpc, body);
-        let answer = tokio::time::timeout(limit, call).await;
-        let answer = answer.map_err(|_| self.late(limit))?.map_err(failed)?;
-        wire::decode(&answer, "answer").map_err(undecodable)
+        let response = tokio::time::timeout(limit, call).await;
+        let response = response.map_err(|_| self.timeout_error(limit))?.map_err(transport_error)?;
+        wire::decode(&response, "answer").map_err(decode_error)
     }
 
-    fn late(&self, limit: Duration) -> RPCError<Types> {
+    fn timeout_error(&self, limit: Duration) -> RPCError<Types> {
         let text = format!("manager {} did not answer in {limit:?}", self.target.addr);
         RPCError::Network(NetworkError::from_string(text))
     }
 }
 
-fn failed(error: TransportError) -> RPCError<Types> {
+fn transport_error(error: TransportError) -> RPCError<Types> {
     match error {
         TransportError::Unreachable { .. } => {
             RPCError::Unreachable(Unreachable::from_string(error))
@@ -88,12 +88,12 @@ fn failed(error: TransportError) -> RPCError<Types> {
     }
 }
 
-fn paused() -> RPCError<Types> {
+fn paused_error() -> RPCError<Types> {
     let text = "this leader keeps silent, because no majority answers it";
     RPCError::Network(NetworkError::from_string(text))
 }
 
-fn undecodable(error: Undecodable) -> RPCError<Types> {
+fn decode_error(error: WireError) -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string(error))
 }
 
@@ -111,13 +111,13 @@ impl RaftNetworkV2<Types> for Peer {
             option.hard_ttl().max(ENTRIES_TIMEOUT)
         };
         let mut call = AppendCall::new(self.target.raft_id, &request);
-        if let Some(pacemaker) = &self.pacemaker {
-            let patience = pacemaker.heartbeat().ok_or_else(paused)?;
-            let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
-            call.heartbeat = Some(Heartbeat { patience_ms });
+        if let Some(timer) = &self.timer {
+            let timeout = timer.heartbeat_timeout().ok_or_else(paused_error)?;
+            let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+            call.heartbeat = Some(Heartbeat { election_timeout_ms: timeout_ms });
         }
-        let answer: AppendAnswer = self.call(RaftRpc::Append, call.encode_to_vec(), limit).await?;
-        answer.response().map_err(undecodable)
+        let response: AppendReply = self.call(RaftRpc::Append, call.encode_to_vec(), limit).await?;
+        response.response().map_err(decode_error)
     }
 
     async fn vote(
@@ -126,8 +126,8 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Rpc<VoteResponse<Types>> {
         let body = VoteCall::new(self.target.raft_id, false, &request).encode_to_vec();
-        let answer: VoteAnswer = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
-        answer.response().map_err(undecodable)
+        let response: VoteReply = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
+        response.response().map_err(decode_error)
     }
 
     async fn pre_vote(
@@ -136,8 +136,8 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Rpc<VoteResponse<Types>> {
         let body = VoteCall::new(self.target.raft_id, true, &request).encode_to_vec();
-        let answer: VoteAnswer = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
-        answer.response().map_err(undecodable)
+        let response: VoteReply = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
+        response.response().map_err(decode_error)
     }
 
     async fn full_snapshot(
@@ -152,15 +152,15 @@ impl RaftNetworkV2<Types> for Peer {
         let send = move |frames: Sink<'_>| send_frames(frames, target, &vote, &meta, &snapshot);
         let stream = self.platform.stream(send);
         let limit = option.hard_ttl();
-        let answer = tokio::select! {
+        let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            answer = tokio::time::timeout(
+            response = tokio::time::timeout(
                 limit,
                 self.transport.install_snapshot(&self.target, stream),
-            ) => answer.map_err(|_| self.late(limit))?.map_err(failed)?,
+            ) => response.map_err(|_| self.timeout_error(limit))?.map_err(transport_error)?,
         };
-        let answer: SnapshotAnswer = wire::decode(&answer, "answer").map_err(undecodable)?;
-        Ok(SnapshotResponse::new(wire::vote(answer.vote).map_err(undecodable)?))
+        let response: SnapshotReply = wire::decode(&response, "answer").map_err(decode_error)?;
+        Ok(SnapshotResponse::new(wire::vote(response.vote).map_err(decode_error)?))
     }
 
     async fn transfer_leader(
@@ -169,9 +169,9 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
         let body = TransferCall::new(self.target.raft_id, &request).encode_to_vec();
-        let answer: TransferAnswer =
+        let response: TransferReply =
             self.call(RaftRpc::TransferLeader, body, option.hard_ttl()).await?;
-        answer.response().map_err(undecodable)
+        response.response().map_err(decode_error)
     }
 }
 
@@ -183,10 +183,10 @@ fn send_frames(
     meta: &SnapshotMeta,
     snapshot: &StateSnapshot,
 ) {
-    let cover = Some(Cover::new(meta, snapshot.0.version));
-    let begin = Some(SnapshotBegin { target, vote: Some(vote.into()), cover });
+    let header = Some(SnapshotHeader::new(meta, snapshot.0.version));
+    let begin = Some(SnapshotBegin { target, vote: Some(vote.into()), header });
     let first = SnapshotFrame { begin, ..SnapshotFrame::default() };
-    let end = Some(SnapshotEnd { items: count(&snapshot.0) });
+    let end = Some(SnapshotEnd { items: item_count(&snapshot.0) });
     let last = SnapshotFrame { end, ..SnapshotFrame::default() };
     let data = chunks(&snapshot.0).map(|data| {
         let checksum = crc32fast::hash(&data);

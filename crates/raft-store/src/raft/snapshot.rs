@@ -13,14 +13,14 @@ use aws_lc_rs::rand;
 use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
-use swarm_room::is_full;
+use swarm_disk::is_full;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::wire::{Cover, Item, Request, SnapshotEnd, Undecodable};
+use super::wire::{Item, Request, SnapshotEnd, SnapshotHeader, WireError};
 use super::{LogId, SnapshotMeta};
-use crate::disk::platform::{Platform, at};
-use crate::disk::seal::{Damage, Sealer};
+use crate::disk::platform::{Platform, with_path};
+use crate::disk::seal::{RecordError, Sealer};
 use crate::tables::object;
 use crate::tables::state::State;
 use swarm_api::{Kind, Object};
@@ -31,12 +31,12 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 const MAGIC: &[u8; 8] = b"swsnap\x001";
 const FILE: &str = "snapshot";
 /// A frame holds a chunk or what the snapshot covers, and some bytes around it.
-const FRAME_LIMIT: u32 = 4 << 20;
+const MAX_FRAME_SIZE: u32 = 4 << 20;
 
 /// Pause before a snapshot that found the disk full is tried again.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Where a snapshot fails for another reason, the pause grows with each try up to so many times its length.
-const PAUSES_MOST: u32 = 60;
+const MAX_BACKOFF_FACTOR: u32 = 60;
 
 const KINDS: [Kind; 8] = [
     Kind::Node,
@@ -46,11 +46,11 @@ const KINDS: [Kind; 8] = [
     Kind::Secret,
     Kind::Config,
     Kind::Cluster,
-    Kind::AuditPage,
+    Kind::AuditBatch,
 ];
 
 /// How many things the snapshot of a state holds.
-pub(crate) fn count(state: &State) -> u64 {
+pub(crate) fn item_count(state: &State) -> u64 {
     let objects: usize = KINDS.iter().map(|kind| state.table(*kind).len()).sum();
     (objects + state.requests().count()) as u64
 }
@@ -59,7 +59,7 @@ pub(crate) fn count(state: &State) -> u64 {
 const ITEM_OBJECT: u8 = 1 << 3 | 2;
 
 /// An [`Item`], written without a copy of the object.
-fn put_object(out: &mut Vec<u8>, object: &Object) {
+fn encode_object(out: &mut Vec<u8>, object: &Object) {
     let length = object.encoded_len() as u64;
     encode_varint(1 + encoded_len_varint(length) as u64 + length, out);
     out.push(ITEM_OBJECT);
@@ -67,7 +67,7 @@ fn put_object(out: &mut Vec<u8>, object: &Object) {
     object.encode_raw(out);
 }
 
-fn put_request(out: &mut Vec<u8>, (id, version): (&str, u64)) {
+fn encode_request(out: &mut Vec<u8>, (id, version): (&str, u64)) {
     let request = Some(Request { id: id.to_owned(), version });
     out.extend_from_slice(&Item { object: None, request }.encode_length_delimited_to_vec());
 }
@@ -80,9 +80,9 @@ pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
     std::iter::from_fn(move || {
         while pending.len() < CHUNK_BYTES {
             if let Some(object) = objects.next() {
-                put_object(&mut pending, object);
+                encode_object(&mut pending, object);
             } else if let Some(request) = requests.next() {
-                put_request(&mut pending, request);
+                encode_request(&mut pending, request);
             } else {
                 break;
             }
@@ -97,14 +97,14 @@ pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
 
 /// Puts chunks together to a state again.
 #[derive(Default)]
-pub(crate) struct Assembly {
+pub(crate) struct SnapshotDecoder {
     state: State,
     pending: Vec<u8>,
     items: u64,
 }
 
-impl Assembly {
-    pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), Undecodable> {
+impl SnapshotDecoder {
+    pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), WireError> {
         self.pending.extend_from_slice(chunk);
         let mut rest = &self.pending[..];
         loop {
@@ -112,7 +112,7 @@ impl Assembly {
             // A length that is cut off by the end of the chunk comes complete with the next one.
             let Ok(length) = prost::decode_length_delimiter(&mut body) else { break };
             let Some(encoded) = body.get(..length) else { break };
-            let item = Item::decode(encoded).map_err(|_| Undecodable("snapshot"))?;
+            let item = Item::decode(encoded).map_err(|_| WireError("snapshot"))?;
             insert(&mut self.state, item)?;
             self.items += 1;
             rest = &body[length..];
@@ -121,24 +121,24 @@ impl Assembly {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self, version: u64, end: SnapshotEnd) -> Result<State, Undecodable> {
+    pub(crate) fn finish(mut self, version: u64, end: SnapshotEnd) -> Result<State, WireError> {
         if !self.pending.is_empty() || self.items != end.items {
-            return Err(Undecodable("snapshot"));
+            return Err(WireError("snapshot"));
         }
         self.state.version = version;
         Ok(self.state)
     }
 }
 
-fn insert(state: &mut State, item: Item) -> Result<(), Undecodable> {
+fn insert(state: &mut State, item: Item) -> Result<(), WireError> {
     match item {
         Item { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
             state.put(state.intern(object));
         }
         Item { request: Some(request), object: None } => {
-            state.remember(&request.id, request.version);
+            state.record_request(&request.id, request.version);
         }
-        Item { .. } => return Err(Undecodable("snapshot")),
+        Item { .. } => return Err(WireError("snapshot")),
     }
     Ok(())
 }
@@ -151,7 +151,7 @@ pub(crate) struct SnapshotFile {
     platform: Platform,
     // Held while it is replaced: two would write to the same partial file. The last entry that the newest
     // one covers.
-    replacing: Arc<Mutex<Option<LogId>>>,
+    write_lock: Arc<Mutex<Option<LogId>>>,
     // Ends the wait for room.
     closing: CancellationToken,
 }
@@ -162,13 +162,13 @@ impl SnapshotFile {
             dir: dir.to_owned(),
             sealer,
             platform: Platform::Host,
-            replacing: Arc::default(),
+            write_lock: Arc::default(),
             closing: CancellationToken::new(),
         }
     }
 
     /// On this platform, in place of the host.
-    pub(crate) fn on(self, platform: Platform) -> Self {
+    pub(crate) fn with_platform(self, platform: Platform) -> Self {
         Self { platform, ..self }
     }
 
@@ -180,24 +180,24 @@ impl SnapshotFile {
     /// Does `work`, which replaces the snapshot and blocks. What fails for want of room, descriptors or
     /// memory is done again until it succeeds or the replica ends: to fail would end the replica, and the
     /// old snapshot with the log behind it is as good. Only damage is an error.
-    pub(crate) async fn change(
+    pub(crate) async fn write_with_retry(
         &self,
         work: impl Fn(&Self) -> io::Result<()> + Clone + Send + 'static,
     ) -> io::Result<()> {
-        let mut tries = 0;
+        let mut attempts = 0;
         loop {
             let (file, work) = (self.clone(), work.clone());
             match self.platform.blocking(move || work(&file)).await? {
-                Err(error) if passes(&error) && !self.closing.is_cancelled() => {
-                    tries += 1;
+                Err(error) if is_transient(&error) && !self.closing.is_cancelled() => {
+                    attempts += 1;
                     // RpcSummary again as long as it lasts, less and less often.
-                    if u32::is_power_of_two(tries) {
-                        tracing::warn!(%error, tries, "could not write the snapshot; trying again");
+                    if u32::is_power_of_two(attempts) {
+                        tracing::warn!(%error, attempts, "could not write the snapshot; trying again");
                     }
-                    let pauses = if is_full(&error) { 1 } else { tries.min(PAUSES_MOST) };
-                    let _ = timeout(PAUSE * pauses, self.closing.cancelled()).await;
+                    let factor = if is_full(&error) { 1 } else { attempts.min(MAX_BACKOFF_FACTOR) };
+                    let _ = timeout(RETRY_DELAY * factor, self.closing.cancelled()).await;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -209,37 +209,40 @@ impl SnapshotFile {
 
     /// Replaces the snapshot, unless a newer one was written meanwhile. Blocking; on disk when it returns.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
-        let mut covered = self.replacing.lock();
+        let mut last_written = self.write_lock.lock();
         // One that waited for room may be older than what the leader has sent since, and the log that would
         // be needed behind it is gone.
-        if meta.last_log_id < *covered {
+        if meta.last_log_id < *last_written {
             return Ok(());
         }
         let write = |file: &mut dyn Write| self.write_to(file, meta, state);
         self.platform.replace(&self.dir, FILE, write)?;
-        *covered = meta.last_log_id;
+        *last_written = meta.last_log_id;
         Ok(())
     }
 
     /// Seals it anew if any of it lies under an earlier data key. Blocking.
     pub(crate) fn reseal(&self) -> io::Result<()> {
-        let _turn = self.replacing.lock();
+        let _guard = self.write_lock.lock();
         let path = self.dir.join(FILE);
         let Some(mut old) = self.platform.read(&path)? else { return Ok(()) };
-        let outdated = |record: &[u8]| self.sealer.is_outdated(record);
-        if !Frames::begin(&mut old).and_then(|f| f.any(outdated)).map_err(|e| at(&path, e))? {
+        let is_outdated = |record: &[u8]| self.sealer.is_outdated(record);
+        if !FrameReader::open(&mut old)
+            .and_then(|f| f.any(is_outdated))
+            .map_err(|e| with_path(&path, e))?
+        {
             return Ok(());
         }
         self.platform.replace(&self.dir, FILE, |file| {
-            let gone = || io::Error::from(io::ErrorKind::NotFound);
-            let mut old = self.platform.read(&path)?.ok_or_else(gone)?;
-            let mut frames = Frames::begin(&mut old)?;
+            let not_found = || io::Error::from(io::ErrorKind::NotFound);
+            let mut old = self.platform.read(&path)?.ok_or_else(not_found)?;
+            let mut frames = FrameReader::open(&mut old)?;
             file.write_all(MAGIC)?;
             file.write_all(&frames.id)?;
             loop {
                 let (number, id) = (frames.number, frames.id);
                 let (kind, record) = frames.next()?;
-                let record = self.sealer.reseal(&place(&id, number, kind), &record)?;
+                let record = self.sealer.reseal(&frame_context(&id, number, kind), &record)?;
                 write_frame(file, kind, &record)?;
                 if kind == b'e' {
                     return Ok(());
@@ -254,72 +257,82 @@ impl SnapshotFile {
         file.write_all(MAGIC)?;
         file.write_all(&id)?;
         let mut number = 0;
-        let mut frame = |kind: u8, plain: &[u8]| {
-            let record = self.sealer.seal(&place(&id, number, kind), plain)?;
+        let mut frame = |kind: u8, plaintext: &[u8]| {
+            let record = self.sealer.seal(&frame_context(&id, number, kind), plaintext)?;
             number += 1;
             write_frame(&mut *file, kind, &record)
         };
-        frame(b'c', &Cover::new(meta, state.version).encode_to_vec())?;
+        frame(b'c', &SnapshotHeader::new(meta, state.version).encode_to_vec())?;
         for chunk in chunks(state) {
             frame(b'd', &chunk)?;
         }
-        frame(b'e', &SnapshotEnd { items: count(state) }.encode_to_vec())
+        frame(b'e', &SnapshotEnd { items: item_count(state) }.encode_to_vec())
     }
 
     /// The snapshot, checked; `None` if there is none yet. Blocking.
     pub(crate) fn read(&self) -> io::Result<Option<(SnapshotMeta, State)>> {
         let path = self.dir.join(FILE);
         match self.platform.read(&path)? {
-            Some(file) => self.read_from(file).map(Some).map_err(|e| at(&path, e)),
+            Some(file) => self.read_from(file).map(Some).map_err(|e| with_path(&path, e)),
             None => Ok(None),
         }
     }
 
     fn read_from(&self, mut file: impl Read) -> io::Result<(SnapshotMeta, State)> {
-        let mut frames = Frames::begin(&mut file)?;
+        let mut frames = FrameReader::open(&mut file)?;
         let mut frame = || {
             let (number, id) = (frames.number, frames.id);
             let (kind, record) = frames.next()?;
-            let plain = self.sealer.open(&place(&id, number, kind), &record).map_err(damaged)?;
-            Ok::<_, io::Error>((kind, plain))
+            let plaintext = self
+                .sealer
+                .open(&frame_context(&id, number, kind), &record)
+                .map_err(corruption_error)?;
+            Ok::<_, io::Error>((kind, plaintext))
         };
-        let (first, cover) = frame()?;
+        let (first, header) = frame()?;
         if first != b'c' {
-            return Err(damaged(Damage::Content));
+            return Err(corruption_error(RecordError::Malformed));
         }
-        let cover = Cover::decode(&*cover).map_err(|_| damaged(Damage::Content))?;
-        let version = cover.version;
-        let meta = cover.meta().map_err(|_| damaged(Damage::Content))?;
-        let mut assembly = Assembly::default();
+        let header = SnapshotHeader::decode(&*header)
+            .map_err(|_| corruption_error(RecordError::Malformed))?;
+        let version = header.version;
+        let meta = header.meta().map_err(|_| corruption_error(RecordError::Malformed))?;
+        let mut decoder = SnapshotDecoder::default();
         loop {
             match frame()? {
-                (b'd', chunk) => assembly.add(&chunk).map_err(|_| damaged(Damage::Content))?,
-                (b'e', end) => {
-                    let end = SnapshotEnd::decode(&*end).map_err(|_| damaged(Damage::Content))?;
-                    let state = assembly.finish(version, end);
-                    return Ok((meta, state.map_err(|_| damaged(Damage::Content))?));
+                (b'd', chunk) => {
+                    decoder.add(&chunk).map_err(|_| corruption_error(RecordError::Malformed))?
                 }
-                _ => return Err(damaged(Damage::Content)),
+                (b'e', end) => {
+                    let end = SnapshotEnd::decode(&*end)
+                        .map_err(|_| corruption_error(RecordError::Malformed))?;
+                    let state = decoder.finish(version, end);
+                    return Ok((
+                        meta,
+                        state.map_err(|_| corruption_error(RecordError::Malformed))?,
+                    ));
+                }
+                _ => return Err(corruption_error(RecordError::Malformed)),
             }
         }
     }
 }
 
 /// The frames of a file, still sealed.
-struct Frames<'a, R> {
+struct FrameReader<'a, R> {
     file: &'a mut R,
     id: [u8; 16],
     number: u64,
 }
 
-impl<'a, R: Read> Frames<'a, R> {
-    fn begin(file: &'a mut R) -> io::Result<Self> {
+impl<'a, R: Read> FrameReader<'a, R> {
+    fn open(file: &'a mut R) -> io::Result<Self> {
         let mut magic = [0; 8];
         let mut id = [0; 16];
-        file.read_exact(&mut magic).map_err(cut)?;
-        file.read_exact(&mut id).map_err(cut)?;
+        file.read_exact(&mut magic).map_err(map_eof)?;
+        file.read_exact(&mut id).map_err(map_eof)?;
         if magic != *MAGIC {
-            return Err(damaged(Damage::Content));
+            return Err(corruption_error(RecordError::Malformed));
         }
         Ok(Self { file, id, number: 0 })
     }
@@ -330,10 +343,10 @@ impl<'a, R: Read> Frames<'a, R> {
     }
 
     /// Whether it is so of any record up to the end.
-    fn any(mut self, what: impl Fn(&[u8]) -> bool) -> io::Result<bool> {
+    fn any(mut self, predicate: impl Fn(&[u8]) -> bool) -> io::Result<bool> {
         loop {
             match self.next()? {
-                (_, record) if what(&record) => return Ok(true),
+                (_, record) if predicate(&record) => return Ok(true),
                 (b'e', _) => return Ok(false),
                 _ => {}
             }
@@ -349,19 +362,19 @@ fn write_frame(file: &mut (impl Write + ?Sized), kind: u8, record: &[u8]) -> io:
 }
 
 fn read_frame(file: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
-    let mut head = [0; 5];
-    file.read_exact(&mut head).map_err(cut)?;
-    let [a, b, c, d, kind] = head;
+    let mut prefix = [0; 5];
+    file.read_exact(&mut prefix).map_err(map_eof)?;
+    let [a, b, c, d, kind] = prefix;
     let length = u32::from_be_bytes([a, b, c, d]);
-    if length > FRAME_LIMIT {
-        return Err(damaged(Damage::Content));
+    if length > MAX_FRAME_SIZE {
+        return Err(corruption_error(RecordError::Malformed));
     }
     let mut record = vec![0; length as usize];
-    file.read_exact(&mut record).map_err(cut)?;
+    file.read_exact(&mut record).map_err(map_eof)?;
     Ok((kind, record))
 }
 
-fn place(id: &[u8; 16], number: u64, kind: u8) -> [u8; 25] {
+fn frame_context(id: &[u8; 16], number: u64, kind: u8) -> [u8; 25] {
     let mut context = [0; 25];
     context[..16].copy_from_slice(id);
     context[16..24].copy_from_slice(&number.to_be_bytes());
@@ -369,17 +382,17 @@ fn place(id: &[u8; 16], number: u64, kind: u8) -> [u8; 25] {
     context
 }
 
-fn passes(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     error.kind() != io::ErrorKind::InvalidData
 }
 
-fn damaged(damage: Damage) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot is damaged: {damage}"))
+fn corruption_error(error: RecordError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot is damaged: {error}"))
 }
 
-fn cut(error: io::Error) -> io::Error {
+fn map_eof(error: io::Error) -> io::Error {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => damaged(Damage::Short),
+        io::ErrorKind::UnexpectedEof => corruption_error(RecordError::Truncated),
         _ => error,
     }
 }

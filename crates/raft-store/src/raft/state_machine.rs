@@ -29,14 +29,14 @@ impl std::fmt::Debug for StateSnapshot {
     }
 }
 
-type Newest = Arc<Mutex<Option<(SnapshotMeta, StateSnapshot)>>>;
+type LatestSnapshot = Arc<Mutex<Option<(SnapshotMeta, StateSnapshot)>>>;
 
 /// The state machine.
 pub(crate) struct StateMachine {
     state: Arc<State>,
     applied: Option<LogId>,
     membership: StoredMembership,
-    newest: Newest,
+    latest: LatestSnapshot,
     file: SnapshotFile,
     publisher: Arc<Publisher>,
     precomputed: PrecomputedCell,
@@ -53,40 +53,40 @@ impl StateMachine {
             state: Arc::default(),
             applied: None,
             membership: StoredMembership::default(),
-            newest: Newest::default(),
+            latest: LatestSnapshot::default(),
             file,
             publisher,
             precomputed,
         };
         if let Some((meta, state)) = machine.file.read()? {
-            machine.adopt(meta, StateSnapshot(Arc::new(state)));
+            machine.restore(meta, StateSnapshot(Arc::new(state)));
         }
         Ok(machine)
     }
 
     /// Index of the last entry that is in the tables.
     pub(crate) fn applied(&self) -> Option<u64> {
-        self.applied.map(|at| at.index)
+        self.applied.map(|log_id| log_id.index)
     }
 
-    fn adopt(&mut self, meta: SnapshotMeta, snapshot: StateSnapshot) {
+    fn restore(&mut self, meta: SnapshotMeta, snapshot: StateSnapshot) {
         self.state = Arc::clone(&snapshot.0);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        *self.newest.lock() = Some((meta, snapshot));
+        *self.latest.lock() = Some((meta, snapshot));
         self.publisher.replace(Arc::clone(&self.state));
     }
 
-    fn apply_command(&mut self, at: LogId, command: &Command) -> io::Result<Reply> {
-        let (index, place) = (at.index, (at.leader_id.term, at.index));
-        let applied = match self.precomputed.take(place, &command.0, &self.state) {
+    fn apply_command(&mut self, log_id: LogId, command: &Command) -> io::Result<Reply> {
+        let (index, position) = (log_id.index, (log_id.leader_id.term, log_id.index));
+        let applied = match self.precomputed.take(position, &command.0, &self.state) {
             Some(applied) => Ok(applied),
             None => {
                 // It decoded when it was proposed: if not here, this replica is older than the
                 // leader, and must not guess.
                 let command = RaftCommand::decode(command.0.clone()).map_err(|error| {
-                    let text = format!("log entry {index}: {error}");
-                    io::Error::new(io::ErrorKind::InvalidData, text)
+                    let message = format!("log entry {index}: {error}");
+                    io::Error::new(io::ErrorKind::InvalidData, message)
                 })?;
                 apply(&self.state, command, index)
             }
@@ -99,14 +99,14 @@ impl StateMachine {
                 Ok(Reply(Ok(())))
             }
             Err(error) => {
-                self.pass(index);
+                self.advance_version(index);
                 Ok(Reply(Err(error)))
             }
         }
     }
 
     /// An entry that changes nothing still moves the version.
-    fn pass(&mut self, index: u64) {
+    fn advance_version(&mut self, index: u64) {
         Arc::make_mut(&mut self.state).version = index;
         self.publisher.advance(Arc::clone(&self.state));
     }
@@ -130,12 +130,12 @@ impl RaftStateMachine<Types> for StateMachine {
             let reply = match &entry.payload {
                 EntryPayload::Normal(command) => self.apply_command(entry.log_id, command)?,
                 EntryPayload::Blank => {
-                    self.pass(index);
+                    self.advance_version(index);
                     Reply(Ok(()))
                 }
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                    self.pass(index);
+                    self.advance_version(index);
                     Reply(Ok(()))
                 }
             };
@@ -152,7 +152,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Builder {
             meta: SnapshotMeta { last_log_id: self.applied, last_membership },
             snapshot: StateSnapshot(Arc::clone(&self.state)),
-            newest: Arc::clone(&self.newest),
+            latest: Arc::clone(&self.latest),
             file: self.file.clone(),
         }
     }
@@ -163,16 +163,16 @@ impl RaftStateMachine<Types> for StateMachine {
         snapshot: StateSnapshot,
     ) -> io::Result<()> {
         // At start the newest one on disk is "installed" again.
-        if self.newest.lock().as_ref().map(|(m, _)| m) != Some(meta) {
-            write(&self.file, meta, &snapshot).await?;
+        if self.latest.lock().as_ref().map(|(m, _)| m) != Some(meta) {
+            write_snapshot(&self.file, meta, &snapshot).await?;
         }
-        self.adopt(meta.clone(), snapshot);
+        self.restore(meta.clone(), snapshot);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let newest = self.newest.lock().clone();
-        Ok(newest.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+        let latest = self.latest.lock().clone();
+        Ok(latest.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 
@@ -180,7 +180,7 @@ impl RaftStateMachine<Types> for StateMachine {
 pub(crate) struct Builder {
     meta: SnapshotMeta,
     snapshot: StateSnapshot,
-    newest: Newest,
+    latest: LatestSnapshot,
     file: SnapshotFile,
 }
 
@@ -188,24 +188,24 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = StateSnapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        write(&self.file, &self.meta, &self.snapshot).await?;
+        write_snapshot(&self.file, &self.meta, &self.snapshot).await?;
         let (meta, snapshot) = (self.meta.clone(), self.snapshot.clone());
         {
-            let mut newest = self.newest.lock();
+            let mut latest = self.latest.lock();
             // The leader may have sent a newer one while this one was written.
-            if newest.as_ref().is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id) {
-                *newest = Some((meta.clone(), snapshot.clone()));
+            if latest.as_ref().is_none_or(|(latest, _)| latest.last_log_id <= meta.last_log_id) {
+                *latest = Some((meta.clone(), snapshot.clone()));
             }
         }
         Ok(Snapshot { meta, snapshot })
     }
 }
 
-async fn write(
+async fn write_snapshot(
     file: &SnapshotFile,
     meta: &SnapshotMeta,
     snapshot: &StateSnapshot,
 ) -> io::Result<()> {
     let (meta, state) = (meta.clone(), Arc::clone(&snapshot.0));
-    file.change(move |file| file.write(&meta, &state)).await
+    file.write_with_retry(move |file| file.write(&meta, &state)).await
 }

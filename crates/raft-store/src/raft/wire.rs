@@ -23,7 +23,7 @@ use super::{
 /// A body that does not decode: its sender speaks another version, or it is damaged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("undecodable {0}")]
-pub(crate) struct Undecodable(pub(crate) &'static str);
+pub(crate) struct WireError(pub(crate) &'static str);
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Position {
@@ -89,11 +89,11 @@ pub(crate) struct AppendCall {
 pub(crate) struct Heartbeat {
     /// How long its sender wants to be missed before anybody calls an election.
     #[prost(uint32, tag = "1")]
-    pub(crate) patience_ms: u32,
+    pub(crate) election_timeout_ms: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct AppendAnswer {
+pub(crate) struct AppendReply {
     /// 0 success, 1 partial success, 2 conflict, 3 higher vote.
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
@@ -119,7 +119,7 @@ pub(crate) struct VoteCall {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct VoteAnswer {
+pub(crate) struct VoteReply {
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
     #[prost(bool, tag = "2")]
@@ -141,7 +141,7 @@ pub(crate) struct TransferCall {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct TransferAnswer {
+pub(crate) struct TransferReply {
     /// 0 accepted, 1 vote changed, 2 log not flushed.
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
@@ -157,7 +157,7 @@ pub(crate) struct TransferAnswer {
 
 /// The log position and the membership that a snapshot covers.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Cover {
+pub(crate) struct SnapshotHeader {
     #[prost(message, optional, tag = "1")]
     pub(crate) last: Option<Position>,
     #[prost(message, optional, tag = "2")]
@@ -189,7 +189,7 @@ pub(crate) struct SnapshotBegin {
     #[prost(message, optional, tag = "2")]
     pub(crate) vote: Option<VoteRecord>,
     #[prost(message, optional, tag = "3")]
-    pub(crate) cover: Option<Cover>,
+    pub(crate) header: Option<SnapshotHeader>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -199,7 +199,7 @@ pub(crate) struct SnapshotEnd {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct SnapshotAnswer {
+pub(crate) struct SnapshotReply {
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
 }
@@ -251,11 +251,11 @@ impl From<&Vote> for VoteRecord {
 }
 
 impl From<VoteRecord> for Vote {
-    fn from(ballot: VoteRecord) -> Self {
-        if ballot.committed {
-            Vote::new_committed(ballot.term, ballot.node)
+    fn from(record: VoteRecord) -> Self {
+        if record.committed {
+            Vote::new_committed(record.term, record.node)
         } else {
-            Vote::new(ballot.term, ballot.node)
+            Vote::new(record.term, record.node)
         }
     }
 }
@@ -276,13 +276,13 @@ impl From<&Membership> for Group {
 }
 
 impl Group {
-    fn membership(self) -> Result<Membership, Undecodable> {
+    fn membership(self) -> Result<Membership, WireError> {
         let configs = self.configs.into_iter().map(|c| BTreeSet::from_iter(c.ids)).collect();
         let members = self.members.into_iter();
         let members =
             members.map(|m| (m.raft_id, NodeAddress { node_id: m.node_id, addr: m.addr }));
         let members: BTreeMap<u64, NodeAddress> = members.collect();
-        Membership::new(configs, members).map_err(|_| Undecodable("membership"))
+        Membership::new(configs, members).map_err(|_| WireError("membership"))
     }
 }
 
@@ -302,19 +302,19 @@ impl From<&Entry> for EntryRecord {
 }
 
 impl EntryRecord {
-    pub(crate) fn entry(self) -> Result<Entry, Undecodable> {
-        let log_id = self.position.ok_or(Undecodable("log entry"))?.into();
+    pub(crate) fn entry(self) -> Result<Entry, WireError> {
+        let log_id = self.position.ok_or(WireError("log entry"))?.into();
         let payload = match (self.command, self.group) {
             (None, None) => EntryPayload::Blank,
             (Some(command), None) => EntryPayload::Normal(Command(command)),
             (None, Some(group)) => EntryPayload::Membership(group.membership()?),
-            (Some(_), Some(_)) => return Err(Undecodable("log entry")),
+            (Some(_), Some(_)) => return Err(WireError("log entry")),
         };
         Ok(Entry { log_id, payload })
     }
 }
 
-impl Cover {
+impl SnapshotHeader {
     pub(crate) fn new(meta: &SnapshotMeta, version: u64) -> Self {
         Self {
             last: meta.last_log_id.as_ref().map(Position::from),
@@ -324,8 +324,8 @@ impl Cover {
         }
     }
 
-    pub(crate) fn meta(self) -> Result<SnapshotMeta, Undecodable> {
-        let group = self.group.ok_or(Undecodable("snapshot"))?;
+    pub(crate) fn meta(self) -> Result<SnapshotMeta, WireError> {
+        let group = self.group.ok_or(WireError("snapshot"))?;
         // A store that has no membership yet has none to check.
         let membership =
             if group.configs.is_empty() { Membership::default() } else { group.membership()? };
@@ -337,14 +337,14 @@ impl Cover {
 /// Decodes a body; `what` names it in the error.
 pub(crate) fn decode<M: Message + Default>(
     body: &[u8],
-    what: &'static str,
-) -> Result<M, Undecodable> {
-    M::decode(body).map_err(|_| Undecodable(what))
+    name: &'static str,
+) -> Result<M, WireError> {
+    M::decode(body).map_err(|_| WireError(name))
 }
 
 /// The vote that every call carries.
-pub(crate) fn vote(ballot: Option<VoteRecord>) -> Result<Vote, Undecodable> {
-    ballot.map(Vote::from).ok_or(Undecodable("vote"))
+pub(crate) fn vote(record: Option<VoteRecord>) -> Result<Vote, WireError> {
+    record.map(Vote::from).ok_or(WireError("vote"))
 }
 
 impl AppendCall {
@@ -359,7 +359,7 @@ impl AppendCall {
         }
     }
 
-    pub(crate) fn request(self) -> Result<AppendEntriesRequest<Types>, Undecodable> {
+    pub(crate) fn request(self) -> Result<AppendEntriesRequest<Types>, WireError> {
         let entries: Result<_, _> = self.entries.into_iter().map(EntryRecord::entry).collect();
         Ok(AppendEntriesRequest {
             vote: vote(self.vote)?,
@@ -370,7 +370,7 @@ impl AppendCall {
     }
 }
 
-impl From<AppendEntriesResponse<Types>> for AppendAnswer {
+impl From<AppendEntriesResponse<Types>> for AppendReply {
     fn from(response: AppendEntriesResponse<Types>) -> Self {
         use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
         match response {
@@ -384,14 +384,14 @@ impl From<AppendEntriesResponse<Types>> for AppendAnswer {
     }
 }
 
-impl AppendAnswer {
-    pub(crate) fn response(self) -> Result<AppendEntriesResponse<Types>, Undecodable> {
+impl AppendReply {
+    pub(crate) fn response(self) -> Result<AppendEntriesResponse<Types>, WireError> {
         Ok(match self.outcome {
             0 => AppendEntriesResponse::Success,
             1 => AppendEntriesResponse::PartialSuccess(self.matched.map(Into::into)),
             2 => AppendEntriesResponse::Conflict,
             3 => AppendEntriesResponse::HigherVote(vote(self.vote)?),
-            _ => return Err(Undecodable("answer to append")),
+            _ => return Err(WireError("answer to append")),
         })
     }
 }
@@ -407,14 +407,14 @@ impl VoteCall {
         }
     }
 
-    pub(crate) fn request(self) -> Result<VoteRequest<Types>, Undecodable> {
+    pub(crate) fn request(self) -> Result<VoteRequest<Types>, WireError> {
         let mut request = VoteRequest::new(vote(self.vote)?, self.last.map(Into::into));
         request.leadership_transfer = self.transfer;
         Ok(request)
     }
 }
 
-impl From<VoteResponse<Types>> for VoteAnswer {
+impl From<VoteResponse<Types>> for VoteReply {
     fn from(response: VoteResponse<Types>) -> Self {
         Self {
             vote: Some((&response.vote).into()),
@@ -424,8 +424,8 @@ impl From<VoteResponse<Types>> for VoteAnswer {
     }
 }
 
-impl VoteAnswer {
-    pub(crate) fn response(self) -> Result<VoteResponse<Types>, Undecodable> {
+impl VoteReply {
+    pub(crate) fn response(self) -> Result<VoteResponse<Types>, WireError> {
         Ok(VoteResponse::new(vote(self.vote)?, self.last.map(Into::into), self.granted))
     }
 }
@@ -440,12 +440,12 @@ impl TransferCall {
         }
     }
 
-    pub(crate) fn request(self) -> Result<TransferLeaderRequest<Types>, Undecodable> {
+    pub(crate) fn request(self) -> Result<TransferLeaderRequest<Types>, WireError> {
         Ok(TransferLeaderRequest::new(vote(self.from)?, self.to, self.last.map(Into::into)))
     }
 }
 
-impl From<TransferLeaderResponse<Types>> for TransferAnswer {
+impl From<TransferLeaderResponse<Types>> for TransferReply {
     fn from(response: TransferLeaderResponse<Types>) -> Self {
         match response {
             Ok(()) => Self::default(),
@@ -465,8 +465,8 @@ impl From<TransferLeaderResponse<Types>> for TransferAnswer {
     }
 }
 
-impl TransferAnswer {
-    pub(crate) fn response(self) -> Result<TransferLeaderResponse<Types>, Undecodable> {
+impl TransferReply {
+    pub(crate) fn response(self) -> Result<TransferLeaderResponse<Types>, WireError> {
         Ok(match self.outcome {
             0 => Ok(()),
             1 => Err(TransferLeaderError::VoteChanged {
@@ -477,7 +477,7 @@ impl TransferAnswer {
                 expected: self.expected_last.map(Into::into),
                 actual: self.actual_last.map(Into::into),
             }),
-            _ => return Err(Undecodable("answer to transfer")),
+            _ => return Err(WireError("answer to transfer")),
         })
     }
 }

@@ -2,10 +2,10 @@
 
 use super::Replica;
 use crate::raft::LogId;
-use crate::raft::consensus::leads;
+use crate::raft::consensus::is_elected;
 
 /// Term and index of an entry.
-type Place = (u64, u64);
+type LogPosition = (u64, u64);
 
 /// An entry of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,25 +28,25 @@ pub struct ReplicaStatus {
     /// The member that it voted for in that term.
     pub voted_for: u64,
     /// Whether that one is known to have been elected.
-    pub vote_won: bool,
+    pub vote_committed: bool,
     /// Whether it was elected and knows of no later election.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Term that its core is in.
     pub core_term: u64,
     /// Last entry of its log.
-    pub last: Option<Place>,
+    pub last: Option<LogPosition>,
     /// Last entry that was purged from it.
-    pub purged: Option<Place>,
+    pub purged: Option<LogPosition>,
     /// Last entry that it knows to be committed.
-    pub committed: Option<Place>,
+    pub committed: Option<LogPosition>,
     /// Last entry that its tables hold.
-    pub applied: Option<Place>,
+    pub applied: Option<LogPosition>,
     /// The voters; two sets while they change.
     pub voters: Vec<Vec<u64>>,
 }
 
-fn place(at: LogId) -> Place {
-    (at.leader_id.term, at.index)
+fn log_position(log_id: LogId) -> LogPosition {
+    (log_id.leader_id.term, log_id.index)
 }
 
 impl Replica {
@@ -54,27 +54,30 @@ impl Replica {
     pub fn status(&self) -> Option<ReplicaStatus> {
         let consensus = self.0.consensus.get()?;
         let metrics = consensus.metrics();
-        let marks = self.0.log.marks();
+        let positions = self.0.log.positions();
         let configs = metrics.membership_config.membership().get_joint_config();
         Some(ReplicaStatus {
             raft_id: consensus.raft_id,
-            term: marks.vote.map_or(0, |vote| vote.leader_id.term),
-            voted_for: marks.vote.map_or(0, |vote| vote.leader_id.voted_for),
-            vote_won: marks.vote.is_some_and(|vote| vote.committed),
-            leads: leads(&metrics),
+            term: positions.vote.map_or(0, |vote| vote.leader_id.term),
+            voted_for: positions.vote.map_or(0, |vote| vote.leader_id.voted_for),
+            vote_committed: positions.vote.is_some_and(|vote| vote.committed),
+            is_leader: is_elected(&metrics),
             core_term: metrics.current_term,
-            last: marks.last.map(place),
-            purged: marks.purged.map(place),
-            committed: marks.committed.map(place),
-            applied: metrics.last_applied.map(place),
+            last: positions.last.map(log_position),
+            purged: positions.purged.map(log_position),
+            committed: positions.committed.map(log_position),
+            applied: metrics.last_applied.map(log_position),
             voters: configs.iter().map(|set| set.iter().copied().collect()).collect(),
         })
     }
 
     /// Entries of its log from this index on, so far as they are in memory.
     pub fn entries_from(&self, index: u64) -> Vec<Entry> {
-        let entry =
-            |(at, digest): (LogId, u64)| Entry { term: at.leader_id.term, index: at.index, digest };
+        let entry = |(log_id, digest): (LogId, u64)| Entry {
+            term: log_id.leader_id.term,
+            index: log_id.index,
+            digest,
+        };
         self.0.log.entries_from(index).into_iter().map(entry).collect()
     }
 }

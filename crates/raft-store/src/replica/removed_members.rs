@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::member::Member;
 
 /// Far longer than a follower takes to apply what it has in its log.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
 /// When which member went, by Raft id.
 #[derive(Default)]
@@ -20,18 +20,18 @@ pub(super) struct RemovedMembers(Mutex<HashMap<u64, Instant>>);
 
 impl RemovedMembers {
     /// Notes who is no longer there.
-    pub(super) fn note(&self, before: &[Member], now: &[Member]) {
-        let has = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
-        let mut gone = self.0.lock();
-        gone.retain(|id, at| at.elapsed() < REMEMBERED && !has(now, *id));
-        let left = before.iter().filter(|m| !has(now, m.raft_id));
-        gone.extend(left.map(|m| (m.raft_id, Instant::now())));
+    pub(super) fn record(&self, before: &[Member], after: &[Member]) {
+        let contains = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
+        let mut removed = self.0.lock();
+        removed.retain(|id, removed_at| removed_at.elapsed() < RETENTION && !contains(after, *id));
+        let departed = before.iter().filter(|m| !contains(after, m.raft_id));
+        removed.extend(departed.map(|m| (m.raft_id, Instant::now())));
     }
 
     /// Whether this member went lately.
-    pub(super) fn has(&self, raft_id: u64) -> bool {
-        let gone = self.0.lock();
-        gone.get(&raft_id).is_some_and(|at| at.elapsed() < REMEMBERED)
+    pub(super) fn contains(&self, raft_id: u64) -> bool {
+        let removed = self.0.lock();
+        removed.get(&raft_id).is_some_and(|removed_at| removed_at.elapsed() < RETENTION)
     }
 }
 
@@ -44,13 +44,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_went_is_known_until_it_comes_back_or_a_minute_has_passed() {
+    async fn removal_expires_on_rejoin_or_timeout() {
         let removed = RemovedMembers::default();
-        removed.note(&group(&[1, 2, 3]), &group(&[1]));
-        assert!(removed.has(2) && removed.has(3) && !removed.has(1) && !removed.has(9));
-        removed.note(&group(&[1]), &group(&[1, 3]));
-        assert!(removed.has(2) && !removed.has(3));
-        tokio::time::advance(REMEMBERED).await;
-        assert!(!removed.has(2));
+        removed.record(&group(&[1, 2, 3]), &group(&[1]));
+        assert!(
+            removed.contains(2)
+                && removed.contains(3)
+                && !removed.contains(1)
+                && !removed.contains(9)
+        );
+        removed.record(&group(&[1]), &group(&[1, 3]));
+        assert!(removed.contains(2) && !removed.contains(3));
+        tokio::time::advance(RETENTION).await;
+        assert!(!removed.contains(2));
     }
 }

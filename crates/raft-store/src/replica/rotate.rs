@@ -6,7 +6,7 @@
 //! that returns. If it finds more than one key in its file at start, it opens with all of them and
 //! calls [`Replica::reseal`] before it drops the earlier ones.
 
-use super::{Replica, gone};
+use super::{Replica, fatal_error};
 use crate::disk::keys::DATA_KEY_BYTES;
 use crate::error::StoreError;
 use crate::raft::snapshot::SnapshotFile;
@@ -16,24 +16,24 @@ impl Replica {
     /// an earlier one.
     pub async fn rotate_data_key(&self, new: &[u8; DATA_KEY_BYTES]) -> Result<(), StoreError> {
         // One at a time: what one has begun to seal must not be forgotten by another.
-        let _turn = self.0.resealing.lock().await;
-        self.0.sealer.rotate(new).map_err(gone)?;
-        self.seal_anew().await
+        let _guard = self.0.rotation_lock.lock().await;
+        self.0.sealer.rotate(new).map_err(fatal_error)?;
+        self.reseal_locked().await
     }
 
     /// Seals anew what still lies under earlier data keys than the newest, and forgets them. When it
     /// returns, nothing on disk needs them.
     pub async fn reseal(&self) -> Result<(), StoreError> {
-        let _turn = self.0.resealing.lock().await;
-        self.seal_anew().await
+        let _guard = self.0.rotation_lock.lock().await;
+        self.reseal_locked().await
     }
 
-    async fn seal_anew(&self) -> Result<(), StoreError> {
+    async fn reseal_locked(&self) -> Result<(), StoreError> {
         let resealed = async {
             self.0.log.reseal().await?;
-            self.0.snapshot.change(SnapshotFile::reseal).await
+            self.0.snapshot.write_with_retry(SnapshotFile::reseal).await
         };
-        resealed.await.map_err(gone).inspect_err(|error| {
+        resealed.await.map_err(fatal_error).inspect_err(|error| {
             // Damage ends the node wherever it is met; a closed log is met while shutting down.
             if !self.0.cancel.is_cancelled() {
                 self.0.fatal.send_if_modified(|fatal| {
@@ -41,7 +41,7 @@ impl Replica {
                 });
             }
         })?;
-        self.0.sealer.forget_outdated();
+        self.0.sealer.remove_old_keys();
         Ok(())
     }
 }

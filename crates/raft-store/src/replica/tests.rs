@@ -10,72 +10,78 @@ use tokio::time::{Instant, sleep};
 use super::*;
 use crate::{ChunkStream, RaftRpc, TransportError};
 
+mod bit_flips;
 mod crash;
 mod disk;
-mod flips;
-mod full;
+mod full_disk;
 mod group;
 mod limits;
-mod platter;
+mod memory_disk;
 mod power;
-mod rescue;
+mod recovery;
 mod rotation;
 
 const KEY: [u8; 32] = [9; 32];
 
 /// Replicas that reach each other in memory, unless they are cut off.
 #[derive(Default)]
-struct Hub {
+struct TestNetwork {
     replicas: Mutex<HashMap<u64, Replica>>,
-    cut: Mutex<HashSet<u64>>,
+    partitioned: Mutex<HashSet<u64>>,
 }
 
-struct Link {
-    hub: Arc<Hub>,
+struct TestTransport {
+    network: Arc<TestNetwork>,
     from: u64,
 }
 
-impl Link {
-    fn reach(&self, target: &Member) -> Result<Replica, TransportError> {
-        let cut = self.hub.cut.lock();
-        let replica = self.hub.replicas.lock().get(&target.raft_id).cloned();
-        let open = !cut.contains(&self.from) && !cut.contains(&target.raft_id);
-        replica.filter(|_| open).ok_or_else(|| TransportError::Unreachable {
+impl TestTransport {
+    fn connect(&self, target: &Member) -> Result<Replica, TransportError> {
+        let partitioned = self.network.partitioned.lock();
+        let replica = self.network.replicas.lock().get(&target.raft_id).cloned();
+        let is_connected =
+            !partitioned.contains(&self.from) && !partitioned.contains(&target.raft_id);
+        replica.filter(|_| is_connected).ok_or_else(|| TransportError::Unreachable {
             addr: target.addr.clone(),
             reason: "cut off".into(),
         })
     }
 }
 
-fn failure(target: &Member, error: &StoreError) -> TransportError {
+fn transport_error(target: &Member, error: &StoreError) -> TransportError {
     TransportError::Failed { addr: target.addr.clone(), reason: error.to_string() }
 }
 
-type Carried<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
+type ResponseFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
-impl Transport for Link {
-    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> Carried<'a> {
+impl Transport for TestTransport {
+    fn call<'a>(&'a self, target: &'a Member, rpc: RaftRpc, body: Vec<u8>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let replica = self.reach(target)?;
-            replica.handle(rpc, &body).await.map_err(|e| failure(target, &e))
+            let replica = self.connect(target)?;
+            replica.handle(rpc, &body).await.map_err(|e| transport_error(target, &e))
         })
     }
 
-    fn install_snapshot<'a>(&'a self, target: &'a Member, chunks: ChunkStream) -> Carried<'a> {
+    fn install_snapshot<'a>(
+        &'a self,
+        target: &'a Member,
+        chunks: ChunkStream,
+    ) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let replica = self.reach(target)?;
-            replica.handle_snapshot(chunks).await.map_err(|e| failure(target, &e))
+            let replica = self.connect(target)?;
+            replica.handle_snapshot(chunks).await.map_err(|e| transport_error(target, &e))
         })
     }
 }
 
 /// A group under test; its folders go with it.
-struct Bench {
-    hub: Arc<Hub>,
+struct TestCluster {
+    network: Arc<TestNetwork>,
     dir: TempDir,
     snapshot_every: u64,
     /// Whether elections take as long as in a real cluster.
-    unhurried: bool,
+    default_timeouts: bool,
 }
 
 fn member(id: u64) -> Member {
@@ -91,33 +97,33 @@ fn config(dir: &Path, id: u64) -> ReplicaConfig {
     config
 }
 
-impl Bench {
+impl TestCluster {
     fn new() -> Self {
         Self::with_snapshots_every(10_000)
     }
 
     fn with_snapshots_every(snapshot_every: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self { hub: Arc::default(), dir, snapshot_every, unhurried: false }
+        Self { network: Arc::default(), dir, snapshot_every, default_timeouts: false }
     }
 
-    fn unhurried() -> Self {
-        let mut bench = Self::new();
-        bench.unhurried = true;
-        bench
+    fn with_default_timeouts() -> Self {
+        let mut cluster = Self::new();
+        cluster.default_timeouts = true;
+        cluster
     }
 
     async fn open(&self, id: u64) -> Replica {
-        let link = Arc::new(Link { hub: Arc::clone(&self.hub), from: id });
+        let transport = Arc::new(TestTransport { network: Arc::clone(&self.network), from: id });
         let mut config = config(self.dir.path(), id);
         config.snapshot_every = self.snapshot_every;
-        config.keep = 5;
-        if self.unhurried {
+        config.retained_entries = 5;
+        if self.default_timeouts {
             let defaults = ReplicaConfig::new("", "", "", KEY);
             (config.heartbeat, config.election) = (defaults.heartbeat, defaults.election);
         }
-        let replica = Replica::open(config, link).await.unwrap();
-        self.hub.replicas.lock().insert(id, replica.clone());
+        let replica = Replica::open(config, transport).await.unwrap();
+        self.network.replicas.lock().insert(id, replica.clone());
         replica
     }
 
@@ -137,37 +143,37 @@ impl Bench {
 
     async fn stop(&self, replica: &Replica) {
         let id = replica.raft_id().unwrap();
-        self.hub.replicas.lock().remove(&id);
+        self.network.replicas.lock().remove(&id);
         replica.shutdown().await;
     }
 
-    fn cut(&self, id: u64) {
-        self.hub.cut.lock().insert(id);
+    fn partition(&self, id: u64) {
+        self.network.partitioned.lock().insert(id);
     }
 
     fn heal(&self, id: u64) {
-        self.hub.cut.lock().remove(&id);
+        self.network.partitioned.lock().remove(&id);
     }
 }
 
-impl Drop for Bench {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         // Replicas hold the hub through their links: let go of them.
-        self.hub.replicas.lock().clear();
+        self.network.replicas.lock().clear();
     }
 }
 
 /// Waits for a condition, for 10 s at most.
-async fn until(what: &str, condition: impl AsyncFn() -> bool) {
+async fn wait_until(description: &str, condition: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while !condition().await {
-        assert!(Instant::now() < deadline, "not in time: {what}");
+        assert!(Instant::now() < deadline, "not in time: {description}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// The one that leads, once there is one.
-async fn leader(group: &[Replica]) -> Replica {
+async fn wait_for_leader(group: &[Replica]) -> Replica {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         if let Some(replica) = group.iter().find(|r| r.leadership().borrow().is_leader) {
@@ -188,10 +194,10 @@ fn secret(name: &str) -> Secret {
     Secret { id: format!("id-{name}"), spec, ..Secret::default() }
 }
 
-async fn write(replica: &Replica, name: &str) -> Result<(), StoreError> {
+async fn write_secret(replica: &Replica, name: &str) -> Result<(), StoreError> {
     replica.store().transact(1, |tx| tx.create(secret(name))).await
 }
 
-fn has(replica: &Replica, name: &str) -> bool {
+fn has_secret(replica: &Replica, name: &str) -> bool {
     replica.store().view().by_name::<Secret>(name).is_some()
 }

@@ -16,7 +16,7 @@ use swarm_api::{
 use super::*;
 use crate::disk::seal::Sealer;
 use crate::raft::SnapshotMeta;
-use crate::raft::snapshot::{Assembly, SnapshotFile, chunks, count};
+use crate::raft::snapshot::{SnapshotDecoder, SnapshotFile, chunks, item_count};
 use crate::raft::wire::SnapshotEnd;
 use crate::tables::apply::{Applied, apply};
 use crate::tables::state::State;
@@ -117,15 +117,15 @@ struct Model {
 }
 
 /// A transaction of the model: what it writes is at version `index`.
-struct Draft<'a> {
+struct ModelTransaction<'a> {
     before: &'a Model,
-    now: Model,
+    current: Model,
     index: u64,
     /// What updates of secrets that it wrote may be based on besides.
-    own: BTreeMap<u8, u64>,
+    base_versions: BTreeMap<u8, u64>,
 }
 
-fn taken(name: String) -> Result<(), StoreError> {
+fn already_exists(name: String) -> Result<(), StoreError> {
     Err(StoreError::AlreadyExists { kind: "secret", name })
 }
 
@@ -133,60 +133,60 @@ fn removed<T>(row: Option<T>, kind: &'static str, id: String) -> Result<(), Stor
     row.map(|_| ()).ok_or(StoreError::NotFound { kind, id })
 }
 
-impl Draft<'_> {
+impl ModelTransaction<'_> {
     fn apply(&mut self, step: &Step) -> Result<(), StoreError> {
-        let now = &mut self.now;
+        let current = &mut self.current;
         match *step {
-            Step::CreateSecret { id, .. } if now.secrets.contains_key(&id) => {
-                return taken(format!("s{id}"));
+            Step::CreateSecret { id, .. } if current.secrets.contains_key(&id) => {
+                return already_exists(format!("s{id}"));
             }
-            Step::CreateSecret { name, .. } if now.owner(name).is_some() => {
-                return taken(format!("n{name}"));
+            Step::CreateSecret { name, .. } if current.owner(name).is_some() => {
+                return already_exists(format!("n{name}"));
             }
             Step::CreateSecret { id, name } => {
-                self.own.insert(id, 0);
-                now.secrets.insert(id, (name, self.index));
+                self.base_versions.insert(id, 0);
+                current.secrets.insert(id, (name, self.index));
             }
             Step::RenameSecret { id, name, read } => return self.rename(id, name, read),
             Step::RemoveSecret { id } => {
-                return removed(now.secrets.remove(&id), "secret", format!("s{id}"));
+                return removed(current.secrets.remove(&id), "secret", format!("s{id}"));
             }
-            Step::PutTask { id, row } => drop(now.tasks.insert(id, (row, self.index))),
+            Step::PutTask { id, row } => drop(current.tasks.insert(id, (row, self.index))),
             Step::RemoveTask { id } => {
-                return removed(now.tasks.remove(&id), "task", format!("t{id:02}"));
+                return removed(current.tasks.remove(&id), "task", format!("t{id:02}"));
             }
-            Step::PutService { id, row } => drop(now.services.insert(id, (row, self.index))),
+            Step::PutService { id, row } => drop(current.services.insert(id, (row, self.index))),
             Step::RemoveService { id } => {
-                return removed(now.services.remove(&id), "service", format!("v{id}"));
+                return removed(current.services.remove(&id), "service", format!("v{id}"));
             }
         }
         Ok(())
     }
 
     fn rename(&mut self, id: u8, name: u8, read: Read) -> Result<(), StoreError> {
-        let stored = self.now.secrets.get(&id).map(|row| row.1);
-        let Some(want) = stored else { return removed(stored, "secret", format!("s{id}")) };
-        let have = match read {
-            Read::Now => want,
+        let stored = self.current.secrets.get(&id).map(|row| row.1);
+        let Some(actual) = stored else { return removed(stored, "secret", format!("s{id}")) };
+        let expected = match read {
+            Read::Now => actual,
             Read::Before => self.before.secrets.get(&id).map_or(0, |row| row.1),
             Read::Never => 0,
         };
-        if have != want && self.own.get(&id) != Some(&have) {
+        if expected != actual && self.base_versions.get(&id) != Some(&expected) {
             let id = format!("s{id}");
-            return Err(StoreError::OutOfSequence { kind: "secret", id, have, want });
+            return Err(StoreError::OutOfSequence { kind: "secret", id, expected, actual });
         }
-        if self.now.owner(name).is_some_and(|owner| owner != id) {
-            return taken(format!("n{name}"));
+        if self.current.owner(name).is_some_and(|owner| owner != id) {
+            return already_exists(format!("n{name}"));
         }
-        self.own.entry(id).or_insert(want);
-        self.now.secrets.insert(id, (name, self.index));
+        self.base_versions.entry(id).or_insert(actual);
+        self.current.secrets.insert(id, (name, self.index));
         Ok(())
     }
 }
 
-fn carry_out(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), StoreError> {
+fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), StoreError> {
     fn put<T: Stored>(tx: &mut Transaction, mut object: T) -> Result<(), StoreError> {
-        match tx.view().get::<T>(object.id()).map(|found| found.meta().copied()) {
+        match tx.view().get::<T>(object.id()).map(|existing| existing.meta().copied()) {
             Some(meta) => {
                 *object.meta_mut() = meta;
                 tx.update(object)
@@ -197,12 +197,12 @@ fn carry_out(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), Sto
     match *step {
         Step::CreateSecret { id, name } => tx.create(secret(id, name)),
         Step::RenameSecret { id, name, read } => {
-            let found = match read {
+            let existing = match read {
                 Read::Now => tx.view().get::<Secret>(&format!("s{id}")),
                 Read::Before => before.get(&format!("s{id}")),
                 Read::Never => None,
             };
-            let meta = found.and_then(|s| s.meta);
+            let meta = existing.and_then(|s| s.meta);
             tx.update(Secret { meta, ..secret(id, name) })
         }
         Step::RemoveSecret { id } => tx.remove::<Secret>(&format!("s{id}")),
@@ -223,8 +223,8 @@ fn stored<T: Stored>(view: &View) -> Vec<(T, u64)> {
     view.all::<T>().cloned().map(versioned).collect()
 }
 
-fn ids<'a, T: Stored>(found: impl Iterator<Item = &'a T>) -> Vec<String> {
-    found.map(|object| object.id().to_owned()).collect()
+fn ids<'a, T: Stored>(objects: impl Iterator<Item = &'a T>) -> Vec<String> {
+    objects.map(|object| object.id().to_owned()).collect()
 }
 
 impl Model {
@@ -233,11 +233,13 @@ impl Model {
     }
 
     fn check(&self, view: &View) {
-        let secrets = self.secrets.iter().map(|(id, (name, at))| (secret(*id, *name), *at));
+        let secrets =
+            self.secrets.iter().map(|(id, (name, version))| (secret(*id, *name), *version));
         assert_eq!(stored::<Secret>(view), secrets.collect::<Vec<_>>());
-        let tasks = self.tasks.iter().map(|(id, (row, at))| (task(*id, *row), *at));
+        let tasks = self.tasks.iter().map(|(id, (row, version))| (task(*id, *row), *version));
         assert_eq!(stored::<Task>(view), tasks.collect::<Vec<_>>());
-        let services = self.services.iter().map(|(id, (row, at))| (service(*id, *row), *at));
+        let services =
+            self.services.iter().map(|(id, (row, version))| (service(*id, *row), *version));
         assert_eq!(stored::<Service>(view), services.collect::<Vec<_>>());
         for name in 0..6 {
             let owner = view.by_name::<Secret>(&format!("n{name}")).map(|s| s.id.clone());
@@ -255,9 +257,9 @@ impl Model {
 
     /// Every index against a full scan.
     fn check_tasks(&self, view: &View, n: u8) {
-        let scan = |fits: &dyn Fn(&TaskRow) -> bool| -> Vec<String> {
-            let found = self.tasks.iter().filter(|(_, (row, _))| fits(row));
-            found.map(|(id, _)| format!("t{id:02}")).collect()
+        let scan = |predicate: &dyn Fn(&TaskRow) -> bool| -> Vec<String> {
+            let matching = self.tasks.iter().filter(|(_, (row, _))| predicate(row));
+            matching.map(|(id, _)| format!("t{id:02}")).collect()
         };
         let (service, node) = (format!("v{n}"), format!("h{n}"));
         assert_eq!(ids(view.tasks_of_service(&service)), scan(&|row| row.0 == n));
@@ -268,8 +270,8 @@ impl Model {
 
     fn check_services(&self, view: &View, n: u8) {
         let scan = |refers: &dyn Fn(&ServiceRow) -> u8| -> Vec<String> {
-            let found = self.services.iter().filter(|(_, (row, _))| refers(row) & 1 << n != 0);
-            found.map(|(id, _)| format!("v{id}")).collect()
+            let matching = self.services.iter().filter(|(_, (row, _))| refers(row) & 1 << n != 0);
+            matching.map(|(id, _)| format!("v{id}")).collect()
         };
         let id = format!("r{n}");
         assert_eq!(ids(view.services_using_secret(&id)), scan(&|row| row.0));
@@ -278,51 +280,51 @@ impl Model {
     }
 }
 
-fn same(a: &State, b: &State) {
+fn assert_same_state(a: &State, b: &State) {
     let encoded = |state: &State| chunks(state).collect::<Vec<_>>();
     assert_eq!(encoded(a), encoded(b));
     assert_eq!(a.version, b.version);
     assert!(a.requests().eq(b.requests()));
 }
 
-fn same_changes(a: &Applied, b: &Applied) {
+fn assert_same_changes(a: &Applied, b: &Applied) {
     let plain = |c: &Change| (c.action, Object::clone(&c.object), c.old.as_deref().cloned());
     let all = |applied: &Applied| applied.changes.iter().map(plain).collect::<Vec<_>>();
     assert_eq!(all(a), all(b));
 }
 
 fn check_snapshot(state: &State, model: &Model) {
-    let mut assembly = Assembly::default();
-    chunks(state).for_each(|chunk| assembly.add(&chunk).unwrap());
-    let end = SnapshotEnd { items: count(state) };
-    let restored = assembly.finish(state.version, end).unwrap();
-    same(state, &restored);
+    let mut decoder = SnapshotDecoder::default();
+    chunks(state).for_each(|chunk| decoder.add(&chunk).unwrap());
+    let end = SnapshotEnd { items: item_count(state) };
+    let restored = decoder.finish(state.version, end).unwrap();
+    assert_same_state(state, &restored);
     model.check(&View(Arc::new(restored)));
     let dir = tempfile::tempdir().unwrap();
     let file = SnapshotFile::new(dir.path(), Arc::new(Sealer::new(&[7; 32].into()).unwrap()));
     file.write(&SnapshotMeta::default(), state).unwrap();
-    same(state, &file.read().unwrap().unwrap().1);
+    assert_same_state(state, &file.read().unwrap().unwrap().1);
 }
 
 /// The store, its model, and one who follows it.
-struct Pair {
+struct Harness {
     publisher: Arc<Publisher>,
     model: Model,
-    feed: Subscription,
+    subscription: Subscription,
     mirror: BTreeMap<(Kind, String), Arc<Object>>,
     commits: Vec<Arc<Commit>>,
 }
 
-impl Pair {
+impl Harness {
     fn new() -> Self {
         let publisher = Publisher::new();
-        let feed = publisher.subscribe();
+        let subscription = publisher.subscribe();
         let (mirror, commits) = (BTreeMap::new(), Vec::new());
-        Self { publisher, model: Model::default(), feed, mirror, commits }
+        Self { publisher, model: Model::default(), subscription, mirror, commits }
     }
 
     /// Transactions that share a command.
-    fn command(&mut self, transactions: &[Vec<Step>]) {
+    fn run_command(&mut self, transactions: &[Vec<Step>]) {
         let base = self.publisher.view();
         let index = base.version() + 1;
         let now = i64::try_from(index).unwrap();
@@ -330,44 +332,44 @@ impl Pair {
         let before = self.model.clone();
         let mut requests = Vec::new();
         for (n, steps) in transactions.iter().enumerate() {
-            let (now, own) = (self.model.clone(), BTreeMap::new());
-            let mut draft = Draft { before: &before, now, index, own };
-            let expected = steps.iter().try_for_each(|step| draft.apply(step));
+            let (current, base_versions) = (self.model.clone(), BTreeMap::new());
+            let mut model_tx = ModelTransaction { before: &before, current, index, base_versions };
+            let expected = steps.iter().try_for_each(|step| model_tx.apply(step));
             let mut tx = batch.begin().unwrap();
-            let result = steps.iter().try_for_each(|step| carry_out(&mut tx, &base, step));
+            let result = steps.iter().try_for_each(|step| execute(&mut tx, &base, step));
             assert_eq!(result, expected, "{steps:?}");
-            match tx.cost().filter(|_| result.is_ok()) {
+            match tx.encoded_size().filter(|_| result.is_ok()) {
                 Some(bytes) => {
                     let request = format!("r{index}-{n}");
-                    batch.keep(tx, bytes, &request);
+                    batch.commit(tx, bytes, &request);
                     requests.push(request);
-                    self.model = draft.now;
+                    self.model = model_tx.current;
                 }
-                None => batch.put_back(tx),
+                None => batch.rollback(tx),
             }
-            let looked = batch.begin().unwrap();
-            self.model.check(looked.view());
-            batch.put_back(looked);
+            let probe = batch.begin().unwrap();
+            self.model.check(probe.view());
+            batch.rollback(probe);
         }
         if let Some(finished) = batch.finish() {
             let command = RaftCommand::decode(finished.command()).unwrap();
-            let elsewhere = apply(&base.0, command, index).unwrap();
-            same(&elsewhere.state, &finished.applied.state);
-            same_changes(&elsewhere, &finished.applied);
+            let replayed = apply(&base.0, command, index).unwrap();
+            assert_same_state(&replayed.state, &finished.applied.state);
+            assert_same_changes(&replayed, &finished.applied);
             let Applied { state, changes } = finished.applied;
             self.publisher.commit(state, Commit { version: index, changes });
         }
         let view = self.publisher.view();
         self.model.check(&view);
-        let remembered = |request: &String| view.request_applied(request) == Some(index);
-        assert!(requests.iter().all(remembered));
+        let is_recorded = |request: &String| view.request_applied(request) == Some(index);
+        assert!(requests.iter().all(is_recorded));
     }
 
     /// Every change tells what was before, and nothing is left out.
-    fn follow(&mut self, runtime: &tokio::runtime::Runtime) {
+    fn check_subscription(&mut self, runtime: &tokio::runtime::Runtime) {
         let view = self.publisher.view();
-        while self.feed.version() < view.version() {
-            let commit = runtime.block_on(self.feed.next()).unwrap();
+        while self.subscription.version() < view.version() {
+            let commit = runtime.block_on(self.subscription.next()).unwrap();
             for change in &commit.changes {
                 let (kind, id) = crate::tables::apply::key(&change.object).unwrap();
                 let before = match change.action {
@@ -378,9 +380,9 @@ impl Pair {
             }
             self.commits.push(commit);
         }
-        let held: usize =
+        let total: usize =
             [Kind::Secret, Kind::Task, Kind::Service].map(|k| view.0.table(k).len()).iter().sum();
-        assert_eq!(self.mirror.len(), held);
+        assert_eq!(self.mirror.len(), total);
         for ((kind, id), object) in &self.mirror {
             assert_eq!(view.0.table(*kind).get(&**id), Some(object));
         }
@@ -389,8 +391,8 @@ impl Pair {
     /// Whoever resumes from a version gets exactly what came after it.
     fn check_resumed(&self, runtime: &tokio::runtime::Runtime) {
         let middle = self.commits.len() / 2;
-        let Some(seen) = self.commits.get(middle).map(|commit| commit.version) else { return };
-        let mut resumed = self.publisher.subscribe_after(seen).unwrap();
+        let Some(version) = self.commits.get(middle).map(|commit| commit.version) else { return };
+        let mut resumed = self.publisher.subscribe_after(version).unwrap();
         for commit in &self.commits[middle + 1..] {
             assert!(Arc::ptr_eq(&runtime.block_on(resumed.next()).unwrap(), commit));
         }
@@ -404,19 +406,19 @@ proptest! {
         ..ProptestConfig::default()
     })]
     #[test]
-    fn the_store_does_what_a_model_does_and_a_snapshot_restores_all_of_it(
+    fn store_and_snapshot_match_model(
         commands in prop::collection::vec(
             prop::collection::vec(prop::collection::vec(step(), 1..6), 1..4),
             1..16,
         )
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let mut pair = Pair::new();
+        let mut harness = Harness::new();
         for transactions in &commands {
-            pair.command(transactions);
-            pair.follow(&runtime);
+            harness.run_command(transactions);
+            harness.check_subscription(&runtime);
         }
-        pair.check_resumed(&runtime);
-        check_snapshot(&pair.publisher.view().0, &pair.model);
+        harness.check_resumed(&runtime);
+        check_snapshot(&harness.publisher.view().0, &harness.model);
     }
 }

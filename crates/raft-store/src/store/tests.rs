@@ -22,7 +22,7 @@ async fn create(store: &Store, object: impl Stored) -> Result<(), StoreError> {
 }
 
 #[tokio::test]
-async fn a_write_is_read_back_with_its_version_and_times() {
+async fn write_sets_version_and_timestamps() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
     let view = store.view();
@@ -34,11 +34,11 @@ async fn a_write_is_read_back_with_its_version_and_times() {
 }
 
 #[tokio::test]
-async fn names_are_unique_per_kind_and_free_again_after_removal() {
+async fn names_are_unique_per_kind_and_reusable() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
-    let clash = create(&store, secret("s2", "db")).await.unwrap_err();
-    assert_eq!(clash.to_string(), "secret db already exists");
+    let error = create(&store, secret("s2", "db")).await.unwrap_err();
+    assert_eq!(error.to_string(), "secret db already exists");
     let spec = NetworkSpec {
         annotations: Some(Annotations { name: "db".into(), ..Annotations::default() }),
         ..NetworkSpec::default()
@@ -55,20 +55,20 @@ async fn names_are_unique_per_kind_and_free_again_after_removal() {
 }
 
 #[tokio::test]
-async fn an_update_based_on_an_old_version_is_refused_with_both_versions() {
+async fn rejects_update_with_stale_version() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
     let old = store.view().get::<Secret>("s1").unwrap().clone();
     store.transact(8, |tx| tx.update(old.clone())).await.unwrap();
     let error = store.transact(9, |tx| tx.update(old.clone())).await.unwrap_err();
-    assert!(matches!(error, StoreError::OutOfSequence { have: 1, want: 2, .. }), "{error}");
+    assert!(matches!(error, StoreError::OutOfSequence { expected: 1, actual: 2, .. }), "{error}");
     let meta = store.view().get::<Secret>("s1").unwrap().meta.unwrap();
     assert_eq!(swarm_api::time::to_nanos(&meta.created_at.unwrap()), 7);
     assert_eq!(swarm_api::time::to_nanos(&meta.updated_at.unwrap()), 8);
 }
 
 #[tokio::test]
-async fn a_failed_decision_changes_nothing() {
+async fn failed_transaction_is_rolled_back() {
     let store = Store::standalone();
     let result = store.transact(1, |tx| {
         tx.create(secret("s1", "a"))?;
@@ -81,22 +81,22 @@ async fn a_failed_decision_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_transaction_reads_its_own_writes_and_coalesces_them() {
+async fn transaction_reads_and_coalesces_its_writes() {
     let store = Store::standalone();
     create(&store, secret("s0", "zero")).await.unwrap();
-    let mut feed = store.subscribe();
+    let mut subscription = store.subscribe();
     let work = store.transact(1, |tx| {
         tx.create(secret("s1", "a"))?;
-        let mut seen = tx.view().get::<Secret>("s1").unwrap().clone();
-        seen.spec.as_mut().unwrap().data = b"y".to_vec();
-        tx.update(seen)?;
+        let mut object = tx.view().get::<Secret>("s1").unwrap().clone();
+        object.spec.as_mut().unwrap().data = b"y".to_vec();
+        tx.update(object)?;
         tx.create(secret("gone", "b"))?;
         tx.remove::<Secret>("gone")?;
         tx.remove::<Secret>("s0")?;
         tx.create(secret("s0", "nought"))
     });
     work.await.unwrap();
-    let commit = feed.next().await.unwrap();
+    let commit = subscription.next().await.unwrap();
     let actions: Vec<_> = commit.changes.iter().map(|c| c.action).collect();
     assert_eq!(actions, [Action::Created, Action::Updated]);
     assert!(store.view().by_name::<Secret>("zero").is_none());
@@ -104,7 +104,7 @@ async fn a_transaction_reads_its_own_writes_and_coalesces_them() {
 }
 
 #[tokio::test]
-async fn a_later_view_tells_what_differs_from_an_earlier_one() {
+async fn changes_since_returns_diff_between_views() {
     let store = Store::standalone();
     for (id, name) in [("s1", "a"), ("s2", "b"), ("s3", "c")] {
         create(&store, secret(id, name)).await.unwrap();
@@ -119,33 +119,33 @@ async fn a_later_view_tells_what_differs_from_an_earlier_one() {
     });
     changed.await.unwrap();
     let after = store.view();
-    let told = |secret: Option<&Secret>| secret.map(|s| s.spec.clone().unwrap().data);
-    let changes = after.changes_since::<Secret>(&before).map(|(old, new)| (told(old), told(new)));
+    let data = |secret: Option<&Secret>| secret.map(|s| s.spec.clone().unwrap().data);
+    let changes = after.changes_since::<Secret>(&before).map(|(old, new)| (data(old), data(new)));
     let (x, y) = (Some(b"x".to_vec()), Some(b"y".to_vec()));
     assert_eq!(changes.collect::<Vec<_>>(), [(x.clone(), None), (x.clone(), y), (None, x)]);
     assert_eq!(after.changes_since::<Node>(&before).count(), 0);
 }
 
 #[tokio::test]
-async fn what_is_supposed_is_nowhere_else() {
+async fn forked_store_does_not_affect_original() {
     let store = Store::standalone();
     create(&store, secret("s1", "a")).await.unwrap();
-    let supposed = Store::supposing(&store.view());
-    create(&supposed, secret("s2", "b")).await.unwrap();
-    assert_eq!((supposed.view().count::<Secret>(), store.view().count::<Secret>()), (2, 1));
+    let fork = Store::from_view(&store.view());
+    create(&fork, secret("s2", "b")).await.unwrap();
+    assert_eq!((fork.view().count::<Secret>(), store.view().count::<Secret>()), (2, 1));
 }
 
 #[tokio::test]
-async fn a_request_id_is_applied_once() {
+async fn request_id_is_applied_once() {
     let store = Store::standalone();
-    let decide = |tx: &mut Transaction| tx.create(secret("s1", "a"));
-    store.transact_once(1, "r1", decide).await.unwrap();
-    let again = store.transact_once(1, "r1", decide).await.unwrap_err();
-    assert_eq!(again, StoreError::Duplicate { request_id: "r1".into(), version: 1 });
+    let create_secret = |tx: &mut Transaction| tx.create(secret("s1", "a"));
+    store.transact_once(1, "r1", create_secret).await.unwrap();
+    let error = store.transact_once(1, "r1", create_secret).await.unwrap_err();
+    assert_eq!(error, StoreError::Duplicate { request_id: "r1".into(), version: 1 });
 }
 
 #[tokio::test]
-async fn tasks_are_found_by_service_and_node_as_they_move() {
+async fn task_indexes_track_service_and_node() {
     let store = Store::standalone();
     let task = |node: &str| Task {
         id: "t1".into(),
@@ -171,7 +171,7 @@ async fn tasks_are_found_by_service_and_node_as_they_move() {
 }
 
 #[tokio::test]
-async fn the_first_task_of_each_service_is_found_without_reading_the_others() {
+async fn first_tasks_returns_one_task_per_service() {
     let store = Store::standalone();
     for (id, service, spec_version) in [("t3", "a", 2), ("t2", "a", 1), ("t1", "b", 7)] {
         let (id, service_id) = (id.to_owned(), service.to_owned());
@@ -183,7 +183,7 @@ async fn the_first_task_of_each_service_is_found_without_reading_the_others() {
 }
 
 #[tokio::test]
-async fn what_is_pending_delete_is_found_only_by_who_asks_for_it_and_its_name_is_free() {
+async fn pending_delete_hides_object_and_frees_name() {
     let store = Store::standalone();
     let network = |id: &str, pending_delete| {
         let annotations = Some(Annotations { name: "net".into(), ..Annotations::default() });
@@ -201,15 +201,15 @@ async fn what_is_pending_delete_is_found_only_by_who_asks_for_it_and_its_name_is
     assert_eq!(view.by_name::<Network>("net").unwrap().id, "new");
     assert!(view.get::<Network>("old").is_none() && view.resolve::<Network>("old").is_err());
     assert_eq!(view.all::<Network>().count(), 1);
-    assert_eq!(view.kept::<Network>("old").unwrap().spec_name(), "net");
+    assert_eq!(view.get_including_deleted::<Network>("old").unwrap().spec_name(), "net");
     assert_eq!(view.pending_delete::<Network>().count(), 1);
     store.transact(1, |tx| tx.remove::<Network>("old")).await.unwrap();
-    assert!(store.view().kept::<Network>("old").is_none());
+    assert!(store.view().get_including_deleted::<Network>("old").is_none());
     assert_eq!(store.view().by_name::<Network>("net").unwrap().id, "new");
 }
 
 #[tokio::test]
-async fn references_resolve_by_id_then_name_then_unique_prefix() {
+async fn resolves_by_id_then_name_then_prefix() {
     let store = Store::standalone();
     create(&store, secret("abc1", "abc")).await.unwrap();
     create(&store, secret("abc2", "abc1")).await.unwrap();
@@ -228,7 +228,7 @@ async fn references_resolve_by_id_then_name_then_unique_prefix() {
 }
 
 #[tokio::test]
-async fn of_the_entries_of_one_host_that_which_is_up_is_meant() {
+async fn hostname_resolves_to_only_ready_node() {
     let store = Store::standalone();
     let node = |id: &str, state: NodeState| Node {
         id: id.into(),
@@ -248,12 +248,12 @@ async fn of_the_entries_of_one_host_that_which_is_up_is_meant() {
 }
 
 #[tokio::test]
-async fn a_node_that_took_the_name_of_one_that_is_down_is_not_meant_by_it() {
+async fn conflicting_hostname_is_ambiguous() {
     let store = Store::standalone();
-    let node = |id: &str, state: NodeState, hostname_taken| Node {
+    let node = |id: &str, state: NodeState, hostname_conflict| Node {
         id: id.into(),
         description: Some(NodeDescription { hostname: "w1".into(), ..Default::default() }),
-        status: Some(NodeStatus { state: state.into(), hostname_taken, ..Default::default() }),
+        status: Some(NodeStatus { state: state.into(), hostname_conflict, ..Default::default() }),
         ..Node::default()
     };
     create(&store, node("owner", NodeState::NodeDown, false)).await.unwrap();
@@ -264,21 +264,21 @@ async fn a_node_that_took_the_name_of_one_that_is_down_is_not_meant_by_it() {
 }
 
 #[tokio::test]
-async fn a_slow_subscriber_is_told_to_resynchronise() {
+async fn slow_subscriber_must_resync() {
     let store = Store::standalone();
-    let mut feed = store.subscribe();
+    let mut subscription = store.subscribe();
     for n in 0..5000 {
         create(&store, Task { id: format!("t{n}"), ..Task::default() }).await.unwrap();
     }
-    assert_eq!(feed.next().await.unwrap_err(), Lagged);
-    assert_eq!(feed.next().await.unwrap_err(), Lagged);
-    assert_eq!(feed.resync().version(), 5000);
+    assert_eq!(subscription.next().await.unwrap_err(), Lagged);
+    assert_eq!(subscription.next().await.unwrap_err(), Lagged);
+    assert_eq!(subscription.resync().version(), 5000);
     create(&store, secret("s1", "a")).await.unwrap();
-    assert_eq!(feed.next().await.unwrap().version, 5001);
+    assert_eq!(subscription.next().await.unwrap().version, 5001);
 }
 
 #[tokio::test]
-async fn a_transaction_beyond_the_size_limit_is_refused() {
+async fn rejects_oversized_transaction() {
     let store = Store::standalone();
     let mut large = secret("s1", "a");
     large.spec.as_mut().unwrap().data = vec![0; MAX_COMMAND_BYTES];
@@ -287,17 +287,17 @@ async fn a_transaction_beyond_the_size_limit_is_refused() {
 }
 
 #[tokio::test]
-async fn a_subscription_resumes_from_a_version_or_says_that_it_cannot() {
+async fn subscription_resumes_from_retained_version() {
     let store = Store::standalone();
     for n in 1..=3 {
         create(&store, Task { id: format!("t{n}"), ..Task::default() }).await.unwrap();
     }
-    let mut feed = store.subscribe_after(1).unwrap();
-    assert_eq!(feed.view().version(), 3);
-    assert_eq!(feed.next().await.unwrap().version, 2);
-    assert_eq!(feed.next().await.unwrap().version, 3);
+    let mut subscription = store.subscribe_after(1).unwrap();
+    assert_eq!(subscription.view().version(), 3);
+    assert_eq!(subscription.next().await.unwrap().version, 2);
+    assert_eq!(subscription.next().await.unwrap().version, 3);
     create(&store, secret("s1", "a")).await.unwrap();
-    assert_eq!(feed.next().await.unwrap().version, 4);
+    assert_eq!(subscription.next().await.unwrap().version, 4);
     assert!(store.subscribe_after(9).is_err(), "a version of another replica");
     for n in 0..5000 {
         create(&store, Task { id: format!("u{n}"), ..Task::default() }).await.unwrap();
@@ -307,32 +307,32 @@ async fn a_subscription_resumes_from_a_version_or_says_that_it_cannot() {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_fell_behind_catches_up_by_what_has_changed() {
+async fn lagging_subscriber_catches_up_with_diff() {
     let store = Store::standalone();
     let task = |id: &str| Task { id: id.into(), ..Task::default() };
     for id in ["kept", "changed", "gone"] {
         create(&store, task(id)).await.unwrap();
     }
-    let mut feed = store.subscribe();
+    let mut subscription = store.subscribe();
     let changed = Task { slot: 7, ..store.view().get::<Task>("changed").cloned().unwrap() };
     store.transact(1, |tx| tx.update(changed.clone())).await.unwrap();
-    assert_eq!(feed.next().await.unwrap().changes.len(), 1);
+    assert_eq!(subscription.next().await.unwrap().changes.len(), 1);
     store.transact(1, |tx| tx.remove::<Task>("gone")).await.unwrap();
     for n in 0..5000 {
         create(&store, task(&format!("new{n}"))).await.unwrap();
     }
-    assert!(feed.next().await.is_err());
-    let commit = feed.catch_up();
+    assert!(subscription.next().await.is_err());
+    let commit = subscription.catch_up();
     assert_eq!((commit.version, commit.changes.len()), (store.view().version(), 5001));
-    let gone = commit.changes.iter().find(|c| c.action == Action::Removed).unwrap();
-    assert_eq!(gone.old::<Task>().unwrap().id, "gone");
+    let removal = commit.changes.iter().find(|c| c.action == Action::Removed).unwrap();
+    assert_eq!(removal.old::<Task>().unwrap().id, "gone");
     assert!(commit.changes.iter().all(|c| c.action != Action::Updated), "it was yielded before");
     create(&store, secret("s1", "a")).await.unwrap();
-    assert_eq!(feed.next().await.unwrap().version, commit.version + 1);
+    assert_eq!(subscription.next().await.unwrap().version, commit.version + 1);
 }
 
 #[tokio::test]
-async fn tasks_are_found_by_the_state_they_are_to_be_in() {
+async fn indexes_tasks_by_desired_state() {
     let store = Store::standalone();
     let task = |id: &str, desired: TaskState| Task {
         id: id.into(),
@@ -355,9 +355,9 @@ async fn tasks_are_found_by_the_state_they_are_to_be_in() {
 }
 
 #[tokio::test]
-async fn services_are_found_by_what_they_refer_to() {
+async fn indexes_services_by_references() {
     let store = Store::standalone();
-    let with = |secrets: &[&str]| {
+    let spec_with = |secrets: &[&str]| {
         let secrets = secrets
             .iter()
             .map(|s| SecretReference { secret_id: (*s).into(), ..SecretReference::default() });
@@ -369,27 +369,27 @@ async fn services_are_found_by_what_they_refer_to() {
         let task = TaskSpec { container: Some(container), networks, ..TaskSpec::default() };
         Some(ServiceSpec { task: Some(task), ..ServiceSpec::default() })
     };
-    let service = Service { id: "svc".into(), spec: with(&["a", "b"]), ..Service::default() };
+    let service = Service { id: "svc".into(), spec: spec_with(&["a", "b"]), ..Service::default() };
     create(&store, service).await.unwrap();
     assert_eq!(store.view().services_using_secret("a").count(), 1);
     assert_eq!(store.view().services_using_network("net").count(), 1);
     let change = store.transact(2, |tx| {
         let mut service = tx.view().get::<Service>("svc").unwrap().clone();
-        service.spec = with(&["b", "c"]);
+        service.spec = spec_with(&["b", "c"]);
         tx.update(service)
     });
     change.await.unwrap();
-    let users = |id: &str| store.view().services_using_secret(id).count();
-    assert_eq!((users("a"), users("b"), users("c")), (0, 1, 1));
+    let count_users = |id: &str| store.view().services_using_secret(id).count();
+    assert_eq!((count_users("a"), count_users("b"), count_users("c")), (0, 1, 1));
     assert_eq!(store.view().services_using_config("a").count(), 0);
 }
 
 #[tokio::test]
-async fn a_subscriber_is_told_only_of_what_it_selected_and_of_what_leaves_its_selection() {
+async fn selector_matches_objects_before_and_after_change() {
     let store = Store::standalone();
     let kind = Some(Kind::Task);
     let on_n1 = Selector { kind, node_id: "n1".into(), ..Selector::default() };
-    let mut feed = store.subscribe().select(vec![on_n1]);
+    let mut subscription = store.subscribe().select(vec![on_n1]);
     create(&store, secret("s1", "a")).await.unwrap();
     let task =
         |id: &str, node: &str| Task { id: id.into(), node_id: node.into(), ..Task::default() };
@@ -398,39 +398,46 @@ async fn a_subscriber_is_told_only_of_what_it_selected_and_of_what_leaves_its_se
         tx.create(task("t1", "n1"))
     });
     both.await.unwrap();
-    let commit = feed.next().await.unwrap();
+    let commit = subscription.next().await.unwrap();
     assert_eq!((commit.version, commit.changes.len()), (2, 1));
     assert_eq!(commit.changes[0].object::<Task>().unwrap().id, "t1");
-    let away = store.transact(2, |tx| {
+    let reassign = store.transact(2, |tx| {
         let mut task = tx.view().get::<Task>("t1").unwrap().clone();
         task.node_id = "n2".into();
         tx.update(task)
     });
-    away.await.unwrap();
-    assert_eq!(feed.next().await.unwrap().changes[0].object::<Task>().unwrap().node_id, "n2");
+    reassign.await.unwrap();
+    assert_eq!(
+        subscription.next().await.unwrap().changes[0].object::<Task>().unwrap().node_id,
+        "n2"
+    );
     store.transact(3, |tx| tx.remove::<Task>("t1")).await.unwrap();
     create(&store, task("t3", "n1")).await.unwrap();
-    assert_eq!(feed.next().await.unwrap().version, 5);
-    assert_eq!(feed.version(), 5);
+    assert_eq!(subscription.next().await.unwrap().version, 5);
+    assert_eq!(subscription.version(), 5);
     for n in 0..5000 {
         create(&store, secret(&format!("x{n}"), &format!("x{n}"))).await.unwrap();
     }
-    assert_eq!(feed.next().await.unwrap_err(), Lagged, "also if it selected none of what is gone");
-    feed.resync();
+    assert_eq!(
+        subscription.next().await.unwrap_err(),
+        Lagged,
+        "also if it selected none of what is gone"
+    );
+    subscription.resync();
     create(&store, secret("y", "y")).await.unwrap();
     create(&store, task("t4", "n1")).await.unwrap();
-    assert_eq!(feed.next().await.unwrap().changes[0].object::<Task>().unwrap().id, "t4");
+    assert_eq!(subscription.next().await.unwrap().changes[0].object::<Task>().unwrap().id, "t4");
 }
 
 #[tokio::test]
-async fn a_conflict_names_the_object_and_both_versions() {
+async fn conflict_error_includes_object_and_versions() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
     let old = store.view().get::<Secret>("s1").unwrap().clone();
     store.transact(8, |tx| tx.update(old.clone())).await.unwrap();
     let error = store.transact(9, |tx| tx.update(old.clone())).await.unwrap_err();
-    let text = "secret s1: update out of sequence: based on version 1, now at version 2";
-    assert_eq!(error.to_string(), text);
+    let expected = "secret s1: update out of sequence: based on version 1, now at version 2";
+    assert_eq!(error.to_string(), expected);
     let mut unread = old.clone();
     unread.meta = None;
     let error = store.transact(9, |tx| tx.update(unread.clone())).await.unwrap_err();

@@ -26,7 +26,7 @@ pub(crate) struct Applied {
 /// A command's effect, worked out by its proposer before it is replicated.
 pub(crate) struct Precomputed {
     /// Term and index.
-    pub(crate) at: (u64, u64),
+    pub(crate) position: (u64, u64),
     pub(crate) command: Bytes,
     /// The very tables it was worked out on.
     pub(crate) base: Arc<State>,
@@ -46,28 +46,29 @@ impl PrecomputedCell {
     /// The effect of this command at this place on exactly these tables, if it was precomputed.
     pub(crate) fn take(
         &self,
-        at: (u64, u64),
+        position: (u64, u64),
         command: &Bytes,
         base: &Arc<State>,
     ) -> Option<Applied> {
         let precomputed = self.0.lock().take()?;
-        let fits = precomputed.at == at && Arc::ptr_eq(&precomputed.base, base);
-        (fits && precomputed.command == *command).then_some(precomputed.applied)
+        let matches = precomputed.position == position && Arc::ptr_eq(&precomputed.base, base);
+        (matches && precomputed.command == *command).then_some(precomputed.applied)
     }
 }
 
 /// What one action does, checked against the tables as they were before the command.
 enum Step {
     Put { object: Box<Object>, old: Option<Arc<Object>> },
-    Take { old: Arc<Object> },
+    Remove { old: Arc<Object> },
 }
 
 /// `base` after `command`, every written object at version `index`.
 pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Applied, StoreError> {
     if command.index != 0 && command.index != index {
-        let decided = command.index;
-        let text = format!("a change decided for log index {decided} came to index {index}");
-        return Err(StoreError::Refused(text));
+        let expected_index = command.index;
+        let message =
+            format!("a change decided for log index {expected_index} came to index {index}");
+        return Err(StoreError::Rejected(message));
     }
     for request_id in &command.request_ids {
         if let Some(version) = base.request(request_id) {
@@ -77,7 +78,7 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
     let mut seen = BTreeSet::new();
     let mut steps = Vec::with_capacity(command.actions.len());
     for action in command.actions {
-        let (kind, id, step) = check(base, action)?;
+        let (kind, id, step) = validate_action(base, action)?;
         if !seen.insert((kind as i32, Id::from(&*id))) {
             let reason = "written twice in one transaction".to_owned();
             return Err(StoreError::Invalid { kind: object::noun(kind), reason });
@@ -90,26 +91,26 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
     // unique names.
     for step in &steps {
         let old = match step {
-            Step::Take { old } => old,
+            Step::Remove { old } => old,
             Step::Put { object, old: Some(old) } if object::name(object) != object::name(old) => {
                 old
             }
             Step::Put { .. } => continue,
         };
-        state.take(object::kind(old), object::id(old));
+        state.remove(object::kind(old), object::id(old));
     }
     let mut changes = Vec::with_capacity(steps.len());
     for step in steps {
-        changes.push(carry_out(&mut state, step, index, command.proposed_at_ns)?);
+        changes.push(apply_step(&mut state, step, index, command.proposed_at_ns)?);
     }
     for request_id in &command.request_ids {
-        state.remember(request_id, index);
+        state.record_request(request_id, index);
     }
     Ok(Applied { state: Arc::new(state), changes })
 }
 
-fn check(base: &State, action: StoreAction) -> Result<(Kind, String, Step), StoreError> {
-    let based_on = action.based_on;
+fn validate_action(base: &State, action: StoreAction) -> Result<(Kind, String, Step), StoreError> {
+    let base_version = action.base_version;
     match action.action {
         Some(Act::Create(object)) => {
             let (kind, id) = key(&object)?;
@@ -121,25 +122,35 @@ fn check(base: &State, action: StoreAction) -> Result<(Kind, String, Step), Stor
         Some(Act::Update(object)) => {
             let (kind, id) = key(&object)?;
             let old = find(base, kind, &id)?;
-            let have = if based_on == 0 { object::version(&object) } else { based_on };
-            let want = object::version(&old);
-            if have != want {
-                return Err(StoreError::OutOfSequence { kind: object::noun(kind), id, have, want });
+            let expected = if base_version == 0 { object::version(&object) } else { base_version };
+            let actual = object::version(&old);
+            if expected != actual {
+                return Err(StoreError::OutOfSequence {
+                    kind: object::noun(kind),
+                    id,
+                    expected,
+                    actual,
+                });
             }
             Ok((kind, id, Step::Put { object: object.into(), old: Some(old) }))
         }
         Some(Act::Remove(remove)) => {
             let kind = remove.kind();
             let old = find(base, kind, &remove.id)?;
-            Ok((kind, remove.id, Step::Take { old }))
+            Ok((kind, remove.id, Step::Remove { old }))
         }
-        None => Err(unknown()),
+        None => Err(unsupported()),
     }
 }
 
-fn carry_out(state: &mut State, step: Step, index: u64, now_ns: i64) -> Result<Change, StoreError> {
+fn apply_step(
+    state: &mut State,
+    step: Step,
+    index: u64,
+    now_ns: i64,
+) -> Result<Change, StoreError> {
     let (mut object, old) = match step {
-        Step::Take { old } => {
+        Step::Remove { old } => {
             let object = Arc::clone(&old);
             return Ok(Change { action: Action::Removed, object, old: Some(old) });
         }
@@ -170,9 +181,9 @@ pub(crate) fn key(object: &Object) -> Result<(Kind, String), StoreError> {
     let kind = object::kind(object);
     let id = object::id(object);
     if kind == Kind::Unknown {
-        return Err(unknown());
+        return Err(unsupported());
     }
-    id::check(object::noun(kind), id)?;
+    id::validate(object::noun(kind), id)?;
     Ok((kind, id.to_owned()))
 }
 
@@ -181,7 +192,7 @@ fn find(base: &State, kind: Kind, id: &str) -> Result<Arc<Object>, StoreError> {
     base.table(kind).get(id).cloned().ok_or_else(not_found)
 }
 
-fn unknown() -> StoreError {
+fn unsupported() -> StoreError {
     let reason = "a kind or an action that this version does not know".to_owned();
     StoreError::Invalid { kind: "object", reason }
 }

@@ -22,7 +22,7 @@ use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
 /// Bytes of a command besides its actions.
-const OVERHEAD: usize = 64;
+const COMMAND_OVERHEAD: usize = 64;
 
 /// Transactions on top of `base`, to be applied together at `index`.
 pub(crate) struct Batch {
@@ -33,14 +33,14 @@ pub(crate) struct Batch {
     /// Wall clock of the first transaction: that of all.
     now_ns: i64,
     touched: Vec<(Kind, Id)>,
-    known: HashSet<(Kind, Id)>,
+    touched_set: HashSet<(Kind, Id)>,
     bytes: usize,
     transactions: usize,
     request_ids: Vec<String>,
 }
 
 /// A batch that is ready to be proposed.
-pub(crate) struct Finished {
+pub(crate) struct FinishedBatch {
     pub(crate) base: Arc<State>,
     pub(crate) applied: Applied,
     index: u64,
@@ -56,15 +56,15 @@ impl Batch {
             index,
             now_ns,
             touched: Vec::new(),
-            known: HashSet::new(),
-            bytes: OVERHEAD,
+            touched_set: HashSet::new(),
+            bytes: COMMAND_OVERHEAD,
             transactions: 0,
             request_ids: Vec::new(),
         }
     }
 
     /// Whether a transaction died in it: then nothing can come of it.
-    pub(crate) fn is_lost(&self) -> bool {
+    pub(crate) fn is_aborted(&self) -> bool {
         self.working.is_none()
     }
 
@@ -91,30 +91,30 @@ impl Batch {
     }
 
     /// Ends a transaction that is not to be: it has changed nothing.
-    pub(crate) fn put_back(&mut self, transaction: Transaction) {
+    pub(crate) fn rollback(&mut self, transaction: Transaction) {
         self.working = Some(transaction.undo());
     }
 
     /// Ends a transaction that is to be; `bytes` as it told.
-    pub(crate) fn keep(&mut self, transaction: Transaction, bytes: usize, request_id: &str) {
+    pub(crate) fn commit(&mut self, transaction: Transaction, bytes: usize, request_id: &str) {
         self.bytes += bytes + request_id.len();
         self.transactions += 1;
         let (mut working, touched) = transaction.into_parts();
         for key in touched {
-            if self.known.insert(key) {
+            if self.touched_set.insert(key) {
                 self.touched.push(key);
             }
         }
         if !request_id.is_empty() {
             self.request_ids.push(request_id.to_owned());
-            Arc::make_mut(&mut working.0).remember(request_id, self.index);
+            Arc::make_mut(&mut working.0).record_request(request_id, self.index);
         }
         self.working = Some(working);
     }
 
     /// What turns the base into where the last transaction left it: one change per object touched.
     /// `None` if that is nothing.
-    pub(crate) fn finish(self) -> Option<Finished> {
+    pub(crate) fn finish(self) -> Option<FinishedBatch> {
         let mut state = self.working?.0;
         let change = |(kind, id): &(Kind, Id)| {
             let old = self.base.0.table(*kind).get(*id).cloned();
@@ -132,7 +132,7 @@ impl Batch {
             return None;
         }
         Arc::make_mut(&mut state).version = self.index;
-        Some(Finished {
+        Some(FinishedBatch {
             base: self.base.0,
             applied: Applied { state, changes },
             index: self.index,
@@ -142,7 +142,7 @@ impl Batch {
     }
 }
 
-impl Finished {
+impl FinishedBatch {
     pub(crate) fn index(&self) -> u64 {
         self.index
     }
@@ -156,6 +156,6 @@ impl Finished {
 
 /// Refuses what does not fit into a command of `limit` bytes.
 pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), StoreError> {
-    let size = bytes + OVERHEAD;
+    let size = bytes + COMMAND_OVERHEAD;
     if size > limit { Err(StoreError::TooLarge { size, limit }) } else { Ok(()) }
 }

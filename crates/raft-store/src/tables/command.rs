@@ -14,7 +14,7 @@ use crate::tables::change::{Action, Change};
 const COMMAND_ACTIONS: u8 = 1 << 3 | 2;
 const ACTION_CREATE: u8 = 1 << 3 | 2;
 const ACTION_UPDATE: u8 = 2 << 3 | 2;
-const ACTION_BASED_ON: u8 = 4 << 3;
+const ACTION_BASE_VERSION: u8 = 4 << 3;
 
 /// The command that makes these changes at `index`.
 pub(crate) fn encode(
@@ -26,10 +26,10 @@ pub(crate) fn encode(
     let mut out = Vec::new();
     for change in changes {
         match (change.action, &change.old) {
-            (Action::Removed, _) => put_removal(&mut out, &change.object),
-            (_, None) => put_object(&mut out, ACTION_CREATE, &change.object, 0),
+            (Action::Removed, _) => encode_removal(&mut out, &change.object),
+            (_, None) => encode_object(&mut out, ACTION_CREATE, &change.object, 0),
             (_, Some(old)) => {
-                put_object(&mut out, ACTION_UPDATE, &change.object, object::version(old));
+                encode_object(&mut out, ACTION_UPDATE, &change.object, object::version(old));
             }
         }
     }
@@ -40,26 +40,26 @@ pub(crate) fn encode(
     out.into()
 }
 
-fn put_object(out: &mut Vec<u8>, key: u8, object: &Object, based_on: u64) {
+fn encode_object(out: &mut Vec<u8>, key: u8, object: &Object, base_version: u64) {
     let length = object.encoded_len();
     let mut size = 1 + encoded_len_varint(length as u64) + length;
-    if based_on != 0 {
-        size += 1 + encoded_len_varint(based_on);
+    if base_version != 0 {
+        size += 1 + encoded_len_varint(base_version);
     }
     out.push(COMMAND_ACTIONS);
     encode_varint(size as u64, out);
     out.push(key);
     encode_varint(length as u64, out);
     object.encode_raw(out);
-    if based_on != 0 {
-        out.push(ACTION_BASED_ON);
-        encode_varint(based_on, out);
+    if base_version != 0 {
+        out.push(ACTION_BASE_VERSION);
+        encode_varint(base_version, out);
     }
 }
 
-fn put_removal(out: &mut Vec<u8>, object: &Object) {
+fn encode_removal(out: &mut Vec<u8>, object: &Object) {
     let (kind, id) = (object::kind(object) as i32, object::id(object).to_owned());
-    let action = StoreAction { action: Some(Act::Remove(Remove { kind, id })), based_on: 0 };
+    let action = StoreAction { action: Some(Act::Remove(Remove { kind, id })), base_version: 0 };
     out.push(COMMAND_ACTIONS);
     encode_varint(action.encoded_len() as u64, out);
     action.encode_raw(out);

@@ -22,7 +22,7 @@ impl From<&str> for Id {
                 bytes[MAX_BYTES] = length;
                 Self(bytes)
             }
-            _ => Self::NOBODY,
+            _ => Self::INVALID,
         }
     }
 }
@@ -31,21 +31,21 @@ impl Id {
     /// Before all others.
     pub(crate) const FIRST: Self = Self([0; MAX_BYTES + 1]);
     /// What is too long for an id: [`check`] lets no object have it.
-    const NOBODY: Self = Self([u8::MAX; MAX_BYTES + 1]);
+    const INVALID: Self = Self([u8::MAX; MAX_BYTES + 1]);
 
     pub(crate) fn starts_with(self, prefix: Self) -> bool {
         let length = usize::from(prefix.0[MAX_BYTES]);
         length <= MAX_BYTES && self.0[..length] == prefix.0[..length]
     }
 
-    fn words(&self) -> [u64; 4] {
-        let (words, _) = self.0.as_chunks();
-        std::array::from_fn(|at| words.get(at).copied().map_or(0, u64::from_be_bytes))
+    fn to_u64s(&self) -> [u64; 4] {
+        let (chunks, _) = self.0.as_chunks();
+        std::array::from_fn(|index| chunks.get(index).copied().map_or(0, u64::from_be_bytes))
     }
 }
 
 /// Refuses what cannot be an id.
-pub(crate) fn check(kind: &'static str, id: &str) -> Result<(), StoreError> {
+pub(crate) fn validate(kind: &'static str, id: &str) -> Result<(), StoreError> {
     let reason = match id.len() {
         0 => "it has no id".to_owned(),
         1..=MAX_BYTES => return Ok(()),
@@ -62,7 +62,7 @@ impl PartialOrd for Id {
 
 impl Ord for Id {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.words().cmp(&other.words())
+        self.to_u64s().cmp(&other.to_u64s())
     }
 }
 
@@ -71,23 +71,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_ordered_as_their_texts() {
-        let longest = "z".repeat(MAX_BYTES);
-        let mut texts = ["", "b", "a", "ab", &longest, "aaaaaaaab", "aaaaaaaa", "0"];
-        let mut ids = texts.map(Id::from);
-        texts.sort_unstable();
+    fn ids_sort_like_strings() {
+        let max_id = "z".repeat(MAX_BYTES);
+        let mut strings = ["", "b", "a", "ab", &max_id, "aaaaaaaab", "aaaaaaaa", "0"];
+        let mut ids = strings.map(Id::from);
+        strings.sort_unstable();
         ids.sort_unstable();
-        assert!(ids == texts.map(Id::from));
+        assert!(ids == strings.map(Id::from));
         assert!(ids[0] == Id::FIRST);
     }
 
     #[test]
-    fn what_is_too_long_is_no_id() {
+    fn rejects_empty_and_overlong_ids() {
         let long = "a".repeat(MAX_BYTES + 1);
-        assert!(Id::from(&*long) == Id::NOBODY);
-        let refused = check("task", &long).unwrap_err().to_string();
-        assert!(refused.contains("32 characters; at most 31"), "{refused}");
-        assert!(check("task", "").is_err());
-        assert!(check("task", &long[1..]).is_ok());
+        assert!(Id::from(&*long) == Id::INVALID);
+        let error = validate("task", &long).unwrap_err().to_string();
+        assert!(error.contains("32 characters; at most 31"), "{error}");
+        assert!(validate("task", "").is_err());
+        assert!(validate("task", &long[1..]).is_ok());
     }
 }

@@ -2,7 +2,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    AuditPage, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Task,
+    AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Task,
 };
 
 /// Number of kinds, the unknown one included: size of arrays indexed by kind.
@@ -12,7 +12,7 @@ pub(crate) const KINDS: usize = 9;
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
-            Task, Node, Service, Network, Secret, Config, Cluster, AuditPage)
+            Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -58,7 +58,7 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
             })*
         };
     }
-    set!(Task, Node, Service, Network, Secret, Config, Cluster, AuditPage);
+    set!(Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch);
 }
 
 /// Kind in words.
@@ -72,6 +72,6 @@ pub(crate) fn noun(kind: Kind) -> &'static str {
         Kind::Secret => Secret::NOUN,
         Kind::Config => Config::NOUN,
         Kind::Cluster => Cluster::NOUN,
-        Kind::AuditPage => AuditPage::NOUN,
+        Kind::AuditBatch => AuditBatch::NOUN,
     }
 }

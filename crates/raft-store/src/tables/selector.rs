@@ -21,26 +21,26 @@ pub struct Selector {
     pub node_id: String,
 }
 
-fn fits(wanted: &str, found: Option<&str>) -> bool {
-    wanted.is_empty() || found == Some(wanted)
+fn field_matches(expected: &str, actual: Option<&str>) -> bool {
+    expected.is_empty() || actual == Some(expected)
 }
 
 impl Selector {
     /// Whether it is one of those objects.
-    pub fn selects(&self, object: &Object) -> bool {
+    pub fn matches(&self, object: &Object) -> bool {
         let task = Task::from_object(object);
         let service = || Service::from_object(object).map(|s| &*s.id);
         let node = || Node::from_object(object).map(|n| &*n.id);
         self.kind.is_none_or(|kind| object::kind(object) == kind)
-            && fits(&self.id, Some(object::id(object)))
-            && fits(&self.name, Some(object::name(object)))
-            && fits(&self.service_id, task.map(|t| &*t.service_id).or_else(service))
-            && fits(&self.node_id, task.map(|t| &*t.node_id).or_else(node))
+            && field_matches(&self.id, Some(object::id(object)))
+            && field_matches(&self.name, Some(object::name(object)))
+            && field_matches(&self.service_id, task.map(|t| &*t.service_id).or_else(service))
+            && field_matches(&self.node_id, task.map(|t| &*t.node_id).or_else(node))
     }
 
     /// Whether it is one of those objects, or was one before the change.
-    pub(crate) fn concerns(&self, change: &Change) -> bool {
-        self.selects(&change.object) || change.old.as_deref().is_some_and(|old| self.selects(old))
+    pub(crate) fn matches_change(&self, change: &Change) -> bool {
+        self.matches(&change.object) || change.old.as_deref().is_some_and(|old| self.matches(old))
     }
 }
 
@@ -49,18 +49,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_given_fields_must_fit() {
+    fn all_specified_fields_must_match() {
         let (id, service_id, node_id) = ("t1".into(), "s1".into(), "n1".into());
         let task = Task { id, service_id, node_id, ..Task::default() }.into_object();
         let node = Node { id: "n1".into(), ..Node::default() }.into_object();
         let by_node = Selector { node_id: "n1".into(), ..Selector::default() };
-        assert!(by_node.selects(&task) && by_node.selects(&node));
+        assert!(by_node.matches(&task) && by_node.matches(&node));
         let tasks = Selector { kind: Some(Kind::Task), ..by_node.clone() };
-        assert!(tasks.selects(&task) && !tasks.selects(&node));
+        assert!(tasks.matches(&task) && !tasks.matches(&node));
         let other = Selector { service_id: "s2".into(), ..by_node };
-        assert!(!other.selects(&task) && !other.selects(&node));
-        assert!(Selector::default().selects(&node));
-        assert!(!Selector { kind: Some(Kind::Unknown), ..Selector::default() }.selects(&node));
-        assert!(!Selector { name: "web".into(), ..Selector::default() }.selects(&task));
+        assert!(!other.matches(&task) && !other.matches(&node));
+        assert!(Selector::default().matches(&node));
+        assert!(!Selector { kind: Some(Kind::Unknown), ..Selector::default() }.matches(&node));
+        assert!(!Selector { name: "web".into(), ..Selector::default() }.matches(&task));
     }
 }

@@ -17,7 +17,7 @@ use crate::tables::change::{Action, Change};
 
 /// How many request ids are remembered; a client retries within seconds, so this covers minutes at
 /// full load.
-pub(crate) const REQUESTS_KEPT: usize = 10_000;
+pub(crate) const MAX_REQUEST_IDS: usize = 10_000;
 
 /// An object in its table. Two are equal if they are one: every write makes another one, and a difference between two tables
 /// would otherwise read all the neighbours of what has changed.
@@ -66,7 +66,7 @@ impl Table {
         })
     }
 
-    fn forget_name(&mut self, name: &str, id: &Id) {
+    fn remove_name(&mut self, name: &str, id: &Id) {
         // It may have passed to another object within the same transaction.
         if self.by_name.get(name) == Some(id) {
             self.by_name.remove(name);
@@ -110,7 +110,7 @@ impl<K: Ord + Clone> Index<K> {
 
     /// In order.
     pub(crate) fn get(&self, key: K) -> impl Iterator<Item = &Id> {
-        self.group(key.clone(), move |at| *at == key)
+        self.group(key.clone(), move |candidate| *candidate == key)
     }
 
     /// The first from a key on.
@@ -122,10 +122,10 @@ impl<K: Ord + Clone> Index<K> {
     pub(crate) fn group(
         &self,
         first: K,
-        belongs: impl Fn(&K) -> bool,
+        in_group: impl Fn(&K) -> bool,
     ) -> impl Iterator<Item = &Id> {
         let group = self.0.range((first, Id::FIRST)..);
-        group.take_while(move |(key, _)| belongs(key)).map(|(_, id)| id)
+        group.take_while(move |(key, _)| in_group(key)).map(|(_, id)| id)
     }
 }
 
@@ -156,11 +156,11 @@ pub(crate) struct Indexes {
 impl Indexes {
     /// The object of this id turns from `old` into `new`; `None` if there is none.
     fn update(&mut self, id: &Id, old: Option<&Object>, new: Option<&Object>) {
-        let some = old.or(new);
-        if some.and_then(Task::from_object).is_some() {
+        let object = old.or(new);
+        if object.and_then(Task::from_object).is_some() {
             let [old, new] = [old, new].map(|object| object.and_then(Task::from_object));
             self.update_task(id, old, new);
-        } else if some.and_then(Service::from_object).is_some() {
+        } else if object.and_then(Service::from_object).is_some() {
             let [old, new] = [old, new]
                 .map(|object| Service::from_object(object?)?.spec.as_ref()?.task.as_ref());
             self.update_service(id, old, new);
@@ -169,12 +169,12 @@ impl Indexes {
 
     fn update_task(&mut self, id: &Id, old: Option<&Task>, new: Option<&Task>) {
         let both = [old, new];
-        let [was, is] = both.map(|task| task.map(template));
-        self.tasks_by_template.update(id, was, is);
-        let [was, is] = both.map(|task| task.map(|t| Id::from(t.node_id.as_str())));
-        self.tasks_by_node.update(id, was, is);
-        let [was, is] = both.map(|task| task.map(|t| t.desired_state));
-        self.tasks_by_desired.update(id, was, is);
+        let [old_key, new_key] = both.map(|task| task.map(template));
+        self.tasks_by_template.update(id, old_key, new_key);
+        let [old_key, new_key] = both.map(|task| task.map(|t| Id::from(t.node_id.as_str())));
+        self.tasks_by_node.update(id, old_key, new_key);
+        let [old_key, new_key] = both.map(|task| task.map(|t| t.desired_state));
+        self.tasks_by_desired.update(id, old_key, new_key);
     }
 
     fn update_service(&mut self, id: &Id, old: Option<&TaskSpec>, new: Option<&TaskSpec>) {
@@ -225,11 +225,11 @@ impl State {
     }
 
     /// Remembers a request, and forgets the oldest ones beyond the bound.
-    pub(crate) fn remember(&mut self, id: &str, version: u64) {
+    pub(crate) fn record_request(&mut self, id: &str, version: u64) {
         let id: Arc<str> = id.into();
         self.requests.insert(Arc::clone(&id), version);
         self.requests_by_version.insert((version, id));
-        while self.requests_by_version.len() > REQUESTS_KEPT {
+        while self.requests_by_version.len() > MAX_REQUEST_IDS {
             let Some(oldest) = self.requests_by_version.get_min().cloned() else { break };
             self.requests_by_version.remove(&oldest);
             self.requests.remove(&*oldest.1);
@@ -244,8 +244,8 @@ impl State {
     /// The object as it is kept: a task holds its template in common with others made from it.
     pub(crate) fn intern(&self, mut object: Object) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
-            let others = self.indexes.tasks_by_template.get(template(task));
-            let other = others.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
+            let siblings = self.indexes.tasks_by_template.get(template(task));
+            let other = siblings.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
             let shared = other.and_then(|other| Task::from_object(other)?.spec.as_ref());
             if let Some(shared) = shared.filter(|shared| task.spec.as_ref() == Some(*shared)) {
                 task.spec = Some(shared.clone());
@@ -262,7 +262,7 @@ impl State {
         let renamed = old.as_ref().is_none_or(|old| object::name(old) != name);
         if renamed {
             if let Some(old) = &old {
-                table.forget_name(object::name(old), &id);
+                table.remove_name(object::name(old), &id);
             }
             if !name.is_empty() {
                 table.by_name.insert(name.into(), id);
@@ -273,10 +273,10 @@ impl State {
     }
 
     /// Removes; what was there.
-    pub(crate) fn take(&mut self, kind: Kind, id: impl Into<Id>) -> Option<Arc<Object>> {
+    pub(crate) fn remove(&mut self, kind: Kind, id: impl Into<Id>) -> Option<Arc<Object>> {
         let table = &mut self.tables[kind as usize];
         let (id, Row(old)) = table.by_id.remove_with_key(&id.into())?;
-        table.forget_name(object::name(&old), &id);
+        table.remove_name(object::name(&old), &id);
         self.indexes.update(&id, Some(&old), None);
         Some(old)
     }

@@ -14,7 +14,7 @@ use crate::tables::view::View;
 
 /// Changes that a subscriber may lag behind, or resume from. Each keeps the object as it was before
 /// in memory: with large tasks these are some 10 MB.
-const KEPT_CHANGES: usize = 4096;
+const MAX_BUFFERED_CHANGES: usize = 4096;
 
 /// The subscriber missed commits: it must start again from a whole view ([`Subscription::resync`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -23,18 +23,18 @@ pub struct Lagged;
 
 /// The newest commits.
 #[derive(Default)]
-struct Recent {
+struct RecentCommits {
     commits: VecDeque<Arc<Commit>>,
     changes: usize,
     /// Commits up to this version may be missing.
     floor: u64,
 }
 
-impl Recent {
+impl RecentCommits {
     fn push(&mut self, commit: Arc<Commit>) {
         self.changes += commit.changes.len();
         self.commits.push_back(commit);
-        while self.changes > KEPT_CHANGES && self.commits.len() > 1 {
+        while self.changes > MAX_BUFFERED_CHANGES && self.commits.len() > 1 {
             let Some(oldest) = self.commits.pop_front() else { break };
             self.changes -= oldest.changes.len();
             self.floor = oldest.version;
@@ -55,22 +55,22 @@ impl Recent {
 pub(crate) struct Publisher {
     current: ArcSwap<State>,
     // Held while the view is set, so that a subscription starts at an exact version.
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentCommits>,
     // Counts what there was to tell; what that is, is looked up.
-    news: watch::Sender<u64>,
+    notifier: watch::Sender<u64>,
 }
 
 impl Publisher {
     pub(crate) fn new() -> Arc<Self> {
         let current = ArcSwap::from_pointee(State::default());
-        Arc::new(Self { current, recent: Mutex::default(), news: watch::Sender::new(0) })
+        Arc::new(Self { current, recent: Mutex::default(), notifier: watch::Sender::new(0) })
     }
 
     pub(crate) fn view(&self) -> View {
         View(self.current.load_full())
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, RecentCommits> {
         self.recent.lock()
     }
 
@@ -80,12 +80,12 @@ impl Publisher {
             self.current.store(state);
             recent.push(Arc::new(commit));
         }
-        self.news.send_modify(|count| *count += 1);
+        self.notifier.send_modify(|count| *count += 1);
     }
 
     /// A new version without a change: an entry of Raft's own.
     pub(crate) fn advance(&self, state: Arc<State>) {
-        let _gate = self.recent();
+        let _guard = self.recent();
         self.current.store(state);
     }
 
@@ -93,44 +93,44 @@ impl Publisher {
     pub(crate) fn replace(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
-            *recent = Recent { floor: state.version, ..Recent::default() };
+            *recent = RecentCommits { floor: state.version, ..RecentCommits::default() };
             self.current.store(state);
         }
-        self.news.send_modify(|count| *count += 1);
+        self.notifier.send_modify(|count| *count += 1);
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
-        let _gate = self.recent();
+        let _guard = self.recent();
         let view = self.view();
-        let seen = view.version();
-        self.subscription(view, seen)
+        let cursor = view.version();
+        self.subscription(view, cursor)
     }
 
-    fn subscription(self: &Arc<Self>, view: View, seen: u64) -> Subscription {
-        let (publisher, news) = (Arc::clone(self), self.news.subscribe());
-        Subscription { publisher, news, view, seen, selectors: Vec::new() }
+    fn subscription(self: &Arc<Self>, view: View, cursor: u64) -> Subscription {
+        let (publisher, notifier) = (Arc::clone(self), self.notifier.subscribe());
+        Subscription { publisher, notifier, view, cursor, selectors: Vec::new() }
     }
 
-    pub(crate) fn subscribe_after(self: &Arc<Self>, seen: u64) -> Result<Subscription, Lagged> {
+    pub(crate) fn subscribe_after(self: &Arc<Self>, cursor: u64) -> Result<Subscription, Lagged> {
         let recent = self.recent();
         let view = self.view();
         // A version that is not here yet was read from another replica.
-        if seen > view.version() {
+        if cursor > view.version() {
             return Err(Lagged);
         }
-        recent.after(seen)?;
-        Ok(self.subscription(view, seen))
+        recent.after(cursor)?;
+        Ok(self.subscription(view, cursor))
     }
 }
 
 /// Follows the store from an exact version on: all commits in order, or [`Lagged`].
 pub struct Subscription {
     publisher: Arc<Publisher>,
-    news: watch::Receiver<u64>,
+    notifier: watch::Receiver<u64>,
     /// The newest one of which it has yielded everything.
     view: View,
     /// Version of the last commit it yielded or passed over.
-    seen: u64,
+    cursor: u64,
     /// Empty: everything.
     selectors: Vec<Selector>,
 }
@@ -145,7 +145,7 @@ impl Subscription {
 
     /// Version of the last commit that it has yielded, or passed over: where to resume.
     pub fn version(&self) -> u64 {
-        self.seen
+        self.cursor
     }
 
     /// Yields only changes of objects that one of `selectors` selects, or selected before the
@@ -156,12 +156,13 @@ impl Subscription {
         self
     }
 
-    fn selected(&self, commit: &Arc<Commit>) -> Option<Arc<Commit>> {
+    fn filter_commit(&self, commit: &Arc<Commit>) -> Option<Arc<Commit>> {
         if self.selectors.is_empty() {
             return Some(Arc::clone(commit));
         }
-        let wanted = |c: &&Change| self.selectors.iter().any(|selector| selector.concerns(c));
-        let changes: Vec<Change> = commit.changes.iter().filter(wanted).cloned().collect();
+        let matches =
+            |c: &&Change| self.selectors.iter().any(|selector| selector.matches_change(c));
+        let changes: Vec<Change> = commit.changes.iter().filter(matches).cloned().collect();
         let version = commit.version;
         (!changes.is_empty()).then(|| Arc::new(Commit { version, changes }))
     }
@@ -171,26 +172,26 @@ impl Subscription {
     pub async fn next(&mut self) -> Result<Arc<Commit>, Lagged> {
         loop {
             // Marked before the view is read: a commit that comes after that wakes the subscriber again.
-            self.news.mark_unchanged();
+            self.notifier.mark_unchanged();
             let next = self.take_next()?;
             if let Some(commit) = next {
-                self.seen = commit.version;
-                match self.selected(&commit) {
+                self.cursor = commit.version;
+                match self.filter_commit(&commit) {
                     Some(commit) => return Ok(commit),
                     None => continue,
                 }
             }
             // It cannot be closed while the publisher is held; resynchronising is right in any
             // case.
-            self.news.changed().await.map_err(|_| Lagged)?;
+            self.notifier.changed().await.map_err(|_| Lagged)?;
         }
     }
 
     /// The next commit if it is there already.
-    pub fn next_known(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
+    pub fn try_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
         while let Some(commit) = self.take_next()? {
-            self.seen = commit.version;
-            if let Some(commit) = self.selected(&commit) {
+            self.cursor = commit.version;
+            if let Some(commit) = self.filter_commit(&commit) {
                 return Ok(Some(commit));
             }
         }
@@ -199,7 +200,7 @@ impl Subscription {
 
     fn take_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
         let recent = self.publisher.recent();
-        let next = recent.after(self.seen)?.cloned();
+        let next = recent.after(self.cursor)?.cloned();
         let version = next.as_ref().map(|commit| commit.version);
         if version.is_some() && version == recent.commits.back().map(|last| last.version) {
             self.view = self.publisher.view();
@@ -214,10 +215,11 @@ impl Subscription {
     pub fn catch_up(&mut self) -> Commit {
         let before = self.view.clone();
         let view = self.resync();
-        let wanted = |c: &Change| {
-            self.selectors.is_empty() || self.selectors.iter().any(|selector| selector.concerns(c))
+        let matches = |c: &Change| {
+            self.selectors.is_empty()
+                || self.selectors.iter().any(|selector| selector.matches_change(c))
         };
-        let changes = before.0.changes_until(&view.0).filter(wanted).collect();
+        let changes = before.0.changes_until(&view.0).filter(matches).collect();
         Commit { version: view.version(), changes }
     }
 

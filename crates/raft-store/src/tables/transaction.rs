@@ -21,11 +21,11 @@ use crate::tables::view::View;
 const ACTION_OVERHEAD: usize = 32;
 
 /// An object that was written, and how it was before this transaction.
-struct Touched {
+struct UndoRecord {
     key: (Kind, Id),
     before: Option<Arc<Object>>,
     /// Version that a caller may have read it at before this transaction wrote it; 0 if it made it.
-    based_on: u64,
+    base_version: u64,
 }
 
 /// Writes on top of a view.
@@ -34,8 +34,8 @@ pub struct Transaction {
     base: View,
     working: View,
     meta: Meta,
-    touched: Vec<Touched>,
-    known: HashMap<(Kind, Id), usize>,
+    touched: Vec<UndoRecord>,
+    positions: HashMap<(Kind, Id), usize>,
 }
 
 impl Transaction {
@@ -44,7 +44,7 @@ impl Transaction {
         let now = Some(time::from_nanos(now_ns));
         let version = Some(Version { index });
         let meta = Meta { version, created_at: now, updated_at: now, created_index: index };
-        Self { base, working, meta, touched: Vec::new(), known: HashMap::new() }
+        Self { base, working, meta, touched: Vec::new(), positions: HashMap::new() }
     }
 
     /// The store with this transaction's writes, which are at the version that they will have.
@@ -54,26 +54,27 @@ impl Transaction {
 
     /// Adds an object; its id is set by the caller.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let taken = |name: &str| StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() };
-        id::check(T::NOUN, object.id())?;
-        if self.working.kept::<T>(object.id()).is_some() {
-            return Err(taken(object.id()));
+        let already_exists =
+            |name: &str| StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() };
+        id::validate(T::NOUN, object.id())?;
+        if self.working.get_including_deleted::<T>(object.id()).is_some() {
+            return Err(already_exists(object.id()));
         }
         if !object.name().is_empty() && self.working.by_name::<T>(object.name()).is_some() {
-            return Err(taken(object.name()));
+            return Err(already_exists(object.name()));
         }
-        let at = self.put(object);
-        self.touched[at].based_on = 0;
+        let index = self.put(object);
+        self.touched[index].base_version = 0;
         Ok(())
     }
 
     /// Replaces an object that has not changed since `object` was read; within this transaction
     /// also what it has itself written since.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let (have, want) = (object.version(), self.existing::<T>(object.id())?.version());
-        if have != want && self.based_on(T::KIND, object.id()) != Some(have) {
+        let (expected, actual) = (object.version(), self.existing::<T>(object.id())?.version());
+        if expected != actual && self.base_version(T::KIND, object.id()) != Some(expected) {
             let id = object.id().to_owned();
-            return Err(StoreError::OutOfSequence { kind: T::NOUN, id, have, want });
+            return Err(StoreError::OutOfSequence { kind: T::NOUN, id, expected, actual });
         }
         let name = object.name();
         if !name.is_empty()
@@ -88,7 +89,7 @@ impl Transaction {
     /// Removes an object.
     pub fn remove<T: Stored>(&mut self, id: &str) -> Result<(), StoreError> {
         self.existing::<T>(id)?;
-        let before = self.state().take(T::KIND, id);
+        let before = self.state().remove(T::KIND, id);
         self.touch((T::KIND, id.into()), before);
         Ok(())
     }
@@ -100,8 +101,8 @@ impl Transaction {
 
     /// Whether it leaves more than was there: something new, or something that has grown by more than
     /// `slack` bytes.
-    pub fn adds(&self, slack: usize) -> bool {
-        self.touched.iter().any(|Touched { key: (kind, id), before, .. }| {
+    pub fn grows_store(&self, slack: usize) -> bool {
+        self.touched.iter().any(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id).map_or(0, |o| o.encoded_len());
             match before {
                 None => after > 0,
@@ -111,9 +112,9 @@ impl Transaction {
     }
 
     /// What it has written of a kind: as that was before, and as it is now.
-    pub fn written<T: Stored>(&self) -> impl Iterator<Item = (Option<&T>, Option<&T>)> {
+    pub fn changes<T: Stored>(&self) -> impl Iterator<Item = (Option<&T>, Option<&T>)> {
         let of_kind = self.touched.iter().filter(|touched| touched.key.0 == T::KIND);
-        of_kind.map(|Touched { key: (kind, id), before, .. }| {
+        of_kind.map(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id);
             let after = after.and_then(|object| T::from_object(object));
             (before.as_deref().and_then(T::from_object), after)
@@ -122,17 +123,17 @@ impl Transaction {
 
     fn existing<T: Stored>(&self, id: &str) -> Result<&T, StoreError> {
         let not_found = || StoreError::NotFound { kind: T::NOUN, id: id.to_owned() };
-        self.working.kept::<T>(id).ok_or_else(not_found)
+        self.working.get_including_deleted::<T>(id).ok_or_else(not_found)
     }
 
-    fn based_on(&self, kind: Kind, id: &str) -> Option<u64> {
-        let at = self.known.get(&(kind, id.into()))?;
-        Some(self.touched[*at].based_on)
+    fn base_version(&self, kind: Kind, id: &str) -> Option<u64> {
+        let index = self.positions.get(&(kind, id.into()))?;
+        Some(self.touched[*index].base_version)
     }
 
     fn put<T: Stored>(&mut self, mut object: T) -> usize {
         let mut meta = self.meta;
-        if let Some(old) = self.base.kept::<T>(object.id()) {
+        if let Some(old) = self.base.get_including_deleted::<T>(object.id()) {
             meta.created_at = old.meta().and_then(|m| m.created_at);
             meta.created_index = old.meta().map_or(0, |m| m.created_index);
         }
@@ -145,9 +146,9 @@ impl Transaction {
 
     fn touch(&mut self, key: (Kind, Id), before: Option<Arc<Object>>) -> usize {
         let touched = &mut self.touched;
-        *self.known.entry(key).or_insert_with_key(|key| {
-            let based_on = before.as_deref().map_or(0, object::version);
-            touched.push(Touched { key: *key, before, based_on });
+        *self.positions.entry(key).or_insert_with_key(|key| {
+            let base_version = before.as_deref().map_or(0, object::version);
+            touched.push(UndoRecord { key: *key, before, base_version });
             touched.len() - 1
         })
     }
@@ -157,16 +158,16 @@ impl Transaction {
     }
 
     /// At most how large what it wrote is when encoded; `None` if it comes to nothing.
-    pub(crate) fn cost(&self) -> Option<usize> {
-        let mut cost = None;
-        for Touched { key: (kind, id), before, .. } in &self.touched {
+    pub(crate) fn encoded_size(&self) -> Option<usize> {
+        let mut size = None;
+        for UndoRecord { key: (kind, id), before, .. } in &self.touched {
             let after = self.working.0.table(*kind).get(*id);
             if before.is_some() || after.is_some() {
                 let object = after.map_or(id::MAX_BYTES, |object| object.encoded_len());
-                *cost.get_or_insert(0) += ACTION_OVERHEAD + object;
+                *size.get_or_insert(0) += ACTION_OVERHEAD + object;
             }
         }
-        cost
+        size
     }
 
     /// The tables as it leaves them, and kind and id of all that was written, in order of the first
@@ -178,10 +179,10 @@ impl Transaction {
     /// The tables as they were before it.
     pub(crate) fn undo(mut self) -> View {
         let touched = std::mem::take(&mut self.touched);
-        for Touched { key: (kind, id), before, .. } in touched.into_iter().rev() {
+        for UndoRecord { key: (kind, id), before, .. } in touched.into_iter().rev() {
             match before {
                 Some(object) => drop(self.state().put(object)),
-                None => drop(self.state().take(kind, id)),
+                None => drop(self.state().remove(kind, id)),
             }
         }
         self.working

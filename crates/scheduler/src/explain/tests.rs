@@ -1,8 +1,8 @@
 use super::*;
 use crate::fixture::*;
-use crate::{Candidate, Outcome, place};
+use crate::{Candidate, Outcome, schedule};
 
-fn explained(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<Verdict> {
+fn explain_spec(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<NodeFit> {
     let group = Group {
         service_id: "s1",
         spec_version: 1,
@@ -15,31 +15,31 @@ fn explained(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<Verdict> 
 }
 
 #[test]
-fn a_node_names_everything_that_keeps_a_task_off_it() {
+fn reports_all_failed_filters() {
     let mut drained = with_memory("a", 4 << 20);
     drained.spec.as_mut().unwrap().set_availability(NodeAvailability::Drain);
     let mut spec = reserving(6 << 20);
     spec.placement.get_or_insert_default().constraints = vec!["node.labels.disk == ssd".into()];
-    let verdicts = explained(&cluster([drained]), &spec);
-    let said = [
+    let fits = explain_spec(&cluster([drained]), &spec);
+    let expected = [
         "it is drained",
         "6MiB memory wanted, 4MiB of 4MiB free",
         "constraint node.labels.disk==ssd is not satisfied",
     ];
     assert_eq!(
-        (verdicts[0].choice, verdicts[0].obstacles.as_slice()),
-        (0, &said.map(String::from)[..])
+        (fits[0].rank, fits[0].failed_filters.as_slice()),
+        (0, &expected.map(String::from)[..])
     );
 }
 
 #[test]
-fn the_first_choice_is_where_the_next_task_goes() {
+fn top_ranked_node_matches_scheduling_decision() {
     let mut cluster = cluster([node("a"), node("b"), node("c")]);
     run_on(&mut cluster, "s1", "a", 2);
     run_on(&mut cluster, "s2", "b", 1);
     let spec = swarm_api::TaskSpec::default();
-    let verdicts = explained(&cluster, &spec);
-    let order: Vec<&str> = verdicts.iter().map(|v| v.node_id.as_str()).collect();
+    let fits = explain_spec(&cluster, &spec);
+    let order: Vec<&str> = fits.iter().map(|v| v.node_id.as_str()).collect();
     assert_eq!(order, ["c", "b", "a"]);
     let tasks = vec![Candidate { task_id: "new", node_id: None, ..Candidate::default() }];
     let group = Group {
@@ -50,6 +50,6 @@ fn the_first_choice_is_where_the_next_task_goes() {
         network_drivers: vec![],
         tasks,
     };
-    let placed = place(&mut cluster, &[group], 10 * SECOND);
+    let placed = schedule(&mut cluster, &[group], 10 * SECOND);
     assert_eq!(placed[0].outcome, Outcome::Node("c".into()));
 }

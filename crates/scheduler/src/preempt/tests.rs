@@ -3,15 +3,15 @@ use std::collections::HashMap;
 use swarm_api::{Task, TaskState};
 
 use crate::fixture::*;
-use crate::{Candidate, ClusterView, Group, Outcome, Preemption, place};
+use crate::{Candidate, ClusterView, Group, Outcome, Preemption, schedule};
 
 /// Services `low` (priority -1), `mid` (0) and `high` (5).
-fn ranked(mut cluster: ClusterView) -> ClusterView {
+fn with_priorities(mut cluster: ClusterView) -> ClusterView {
     cluster.priorities = Some(HashMap::from([("low".to_owned(), -1), ("high".to_owned(), 5)]));
     cluster
 }
 
-fn hold(cluster: &mut ClusterView, id: &str, service: &str, node: &str, memory: i64) {
+fn add_task(cluster: &mut ClusterView, id: &str, service: &str, node: &str, memory: i64) {
     let spec = Some(reserving(memory).into());
     cluster.put_task(&Task { spec, ..task(id, service, node, TaskState::Running) });
 }
@@ -28,42 +28,42 @@ fn outcome(cluster: &mut ClusterView, id: &str, service: &str, memory: i64) -> O
         network_drivers,
         tasks,
     };
-    place(cluster, &[group], 0).remove(0).outcome
+    schedule(cluster, &[group], 0).remove(0).outcome
 }
 
-fn soon(node: &str, displaced: &[&str]) -> Outcome {
+fn preempts(node: &str, displaced: &[&str]) -> Outcome {
     let displaced = displaced.iter().map(|id| (*id).to_owned()).collect();
     Outcome::Preempt(Preemption { node_id: node.into(), displaced })
 }
 
 #[test]
-fn the_least_important_and_the_fewest_go_and_only_for_someone_more_important() {
-    let mut cluster = ranked(cluster([with_memory("a", 100), with_memory("b", 100)]));
-    hold(&mut cluster, "m1", "mid", "a", 90);
-    hold(&mut cluster, "l1", "low", "b", 30);
-    hold(&mut cluster, "l2", "low", "b", 60);
+fn preempts_fewest_lowest_priority_tasks() {
+    let mut cluster = with_priorities(cluster([with_memory("a", 100), with_memory("b", 100)]));
+    add_task(&mut cluster, "m1", "mid", "a", 90);
+    add_task(&mut cluster, "l1", "low", "b", 30);
+    add_task(&mut cluster, "l2", "low", "b", 60);
     assert!(matches!(outcome(&mut cluster, "x", "low", 50), Outcome::Unschedulable(_)));
-    assert_eq!(outcome(&mut cluster, "h1", "high", 50), soon("b", &["l2"]));
+    assert_eq!(outcome(&mut cluster, "h1", "high", 50), preempts("b", &["l2"]));
     // The room is kept for it, and the next one looks elsewhere.
     assert!(matches!(outcome(&mut cluster, "l3", "low", 30), Outcome::Unschedulable(_)));
-    assert_eq!(outcome(&mut cluster, "h2", "high", 50), soon("b", &["l1"]));
-    assert_eq!(outcome(&mut cluster, "h3", "high", 50), soon("a", &["m1"]));
+    assert_eq!(outcome(&mut cluster, "h2", "high", 50), preempts("b", &["l1"]));
+    assert_eq!(outcome(&mut cluster, "h3", "high", 50), preempts("a", &["m1"]));
 }
 
 #[test]
-fn nobody_goes_where_those_that_are_stopping_make_room_enough() {
-    let mut cluster = ranked(cluster([with_memory("a", 100), with_memory("b", 100)]));
-    hold(&mut cluster, "l1", "low", "a", 90);
+fn stopping_tasks_avoid_preemption() {
+    let mut cluster = with_priorities(cluster([with_memory("a", 100), with_memory("b", 100)]));
+    add_task(&mut cluster, "l1", "low", "a", 90);
     let mut stopping = task("l2", "low", "b", TaskState::Running);
     stopping.spec = Some(reserving(90).into());
     stopping.desired_state = TaskState::Shutdown.into();
     cluster.put_task(&stopping);
-    assert_eq!(outcome(&mut cluster, "h1", "high", 50), soon("b", &[]));
+    assert_eq!(outcome(&mut cluster, "h1", "high", 50), preempts("b", &[]));
 }
 
 #[test]
-fn without_leave_of_the_cluster_nobody_is_displaced() {
+fn preemption_is_disabled_without_priorities() {
     let mut cluster = cluster([with_memory("a", 100)]);
-    hold(&mut cluster, "l1", "low", "a", 90);
+    add_task(&mut cluster, "l1", "low", "a", 90);
     assert!(matches!(outcome(&mut cluster, "h1", "high", 50), Outcome::Unschedulable(_)));
 }

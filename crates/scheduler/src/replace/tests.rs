@@ -5,10 +5,10 @@ use swarm_api::{
 
 use super::*;
 use crate::fixture::*;
-use crate::{Group, place};
+use crate::{Group, schedule};
 
 /// Places one task that takes over from `old`, which runs on `node`.
-fn succeed(
+fn replace_task(
     cluster: &mut ClusterView,
     (spec, ports): (&TaskSpec, &[PortConfig]),
     (old, node): (&str, &str),
@@ -18,7 +18,7 @@ fn succeed(
     let tasks = vec![Candidate { task_id: "new", predecessor, ..Candidate::default() }];
     let group =
         Group { service_id: "s1", spec_version: 2, spec, ports, network_drivers: vec![], tasks };
-    place(cluster, &[group], SECOND).remove(0).outcome
+    schedule(cluster, &[group], SECOND).remove(0).outcome
 }
 
 fn running(id: &str, node: &str, spec: &TaskSpec) -> Task {
@@ -26,29 +26,29 @@ fn running(id: &str, node: &str, spec: &TaskSpec) -> Task {
 }
 
 #[test]
-fn a_task_runs_beside_its_predecessor_if_that_is_asked_for_and_there_is_room() {
+fn overlaps_predecessor_if_requested_and_fits() {
     let spec = reserving(600);
     for (memory, may_overlap, expected) in [
         (2000, true, Outcome::Node("a".into())),
-        (2000, false, Outcome::After { node_id: "a".into(), because: String::new() }),
+        (2000, false, Outcome::StopFirst { node_id: "a".into(), reason: String::new() }),
         (
             1000,
             true,
-            Outcome::After {
+            Outcome::StopFirst {
                 node_id: "a".into(),
-                because: "insufficient resources on 1 node".into(),
+                reason: "insufficient resources on 1 node".into(),
             },
         ),
     ] {
         let mut cluster = cluster([with_memory("a", memory)]);
         cluster.put_task(&running("old", "a", &spec));
-        assert_eq!(succeed(&mut cluster, (&spec, &[]), ("old", "a"), may_overlap), expected);
+        assert_eq!(replace_task(&mut cluster, (&spec, &[]), ("old", "a"), may_overlap), expected);
     }
 }
 
 #[test]
-fn whatever_the_predecessor_occupies_is_no_obstacle_to_run_after_it() {
-    let most_one = placed(Placement { max_replicas: 1, ..Default::default() });
+fn stop_first_reuses_predecessor_resources() {
+    let one_per_node = with_placement(Placement { max_replicas: 1, ..Default::default() });
     let port = PortConfig {
         target: 80,
         published: 80,
@@ -56,34 +56,34 @@ fn whatever_the_predecessor_occupies_is_no_obstacle_to_run_after_it() {
         ..Default::default()
     };
     for (spec, ports) in
-        [(most_one, vec![]), (TaskSpec::default(), vec![port]), (reserving(600), vec![])]
+        [(one_per_node, vec![]), (TaskSpec::default(), vec![port]), (reserving(600), vec![])]
     {
         let mut cluster = cluster([with_memory("a", 1000), with_memory("b", 1000)]);
         for (id, node) in [("old", "a"), ("other", "b")] {
             let endpoint = Some(swarm_api::Endpoint { ports: ports.clone(), ..Default::default() });
             cluster.put_task(&Task { endpoint, ..running(id, node, &spec) });
         }
-        let Outcome::After { node_id, because } =
-            succeed(&mut cluster, (&spec, &ports), ("old", "a"), true)
+        let Outcome::StopFirst { node_id, reason } =
+            replace_task(&mut cluster, (&spec, &ports), ("old", "a"), true)
         else {
             panic!("there is no room beside it");
         };
         assert_eq!(node_id, "a", "the other one does not go");
-        assert!(because.ends_with("on 2 nodes"), "{because}");
+        assert!(reason.ends_with("on 2 nodes"), "{reason}");
     }
 }
 
 #[test]
-fn what_would_not_fit_without_the_predecessor_either_says_so() {
+fn oversized_replacement_is_unschedulable() {
     let mut cluster = cluster([with_memory("a", 1000)]);
     cluster.put_task(&running("old", "a", &reserving(600)));
-    let outcome = succeed(&mut cluster, (&reserving(1200), &[]), ("old", "a"), true);
-    let why = "no suitable node (insufficient resources on 1 node)";
-    assert_eq!(outcome, Outcome::Unschedulable(why.into()));
+    let outcome = replace_task(&mut cluster, (&reserving(1200), &[]), ("old", "a"), true);
+    let reason = "no suitable node (insufficient resources on 1 node)";
+    assert_eq!(outcome, Outcome::Unschedulable(reason.into()));
 }
 
 #[test]
-fn a_named_piece_that_two_have_in_turn_is_free_when_both_are_gone() {
+fn shared_named_resource_is_freed_after_both_tasks() {
     let gpus = |names: &[&str]| GenericResource {
         kind: "gpu".into(),
         names: names.iter().map(|n| (*n).to_owned()).collect(),
@@ -96,39 +96,43 @@ fn a_named_piece_that_two_have_in_turn_is_free_when_both_are_gone() {
     let mut spec = reserving(0);
     let one = GenericResource { kind: "gpu".into(), count: 1, ..Default::default() };
     spec.resources.as_mut().unwrap().reservations.as_mut().unwrap().generic = vec![one];
-    let old = Task { claimed: vec![gpus(&["g0"])], ..running("old", "a", &spec) };
+    let old =
+        Task { assigned_generic_resources: vec![gpus(&["g0"])], ..running("old", "a", &spec) };
     cluster.put_task(&old);
-    let outcome = succeed(&mut cluster, (&spec, &[]), ("old", "a"), false);
-    assert!(matches!(outcome, Outcome::After { .. }), "{outcome:?}");
+    let outcome = replace_task(&mut cluster, (&spec, &[]), ("old", "a"), false);
+    assert!(matches!(outcome, Outcome::StopFirst { .. }), "{outcome:?}");
     assert_eq!(cluster.claims("a", "new"), [gpus(&["g0"])]);
     cluster.remove_task("a", "old");
-    assert_eq!(put(&mut cluster, &spec, &[], 1).len(), 1);
-    assert!(put(&mut cluster, &spec, &[], 1)[0].starts_with("no suitable node"), "still taken");
+    assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1).len(), 1);
+    assert!(
+        schedule_tasks(&mut cluster, &spec, &[], 1)[0].starts_with("no suitable node"),
+        "still taken"
+    );
     cluster.remove_task("a", "new");
-    assert_eq!(put(&mut cluster, &spec, &[], 1), ["a"]);
+    assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1), ["a"]);
 }
 
 proptest! {
     /// Line-ups are corrected, not made anew: what comes of it is the same.
     #[test]
-    fn a_predecessor_is_as_before_and_its_successor_goes_where_a_new_picture_would_have_it(
+    fn replacement_preserves_predecessor_and_matches_uncached_result(
         tasks in prop::collection::vec((0usize..4, any::<bool>()), 1..12),
     ) {
         let names = ["a", "b", "c", "d"];
         let spec = reserving(100);
-        let mut kept = cluster(names.map(|name| with_memory(name, 500)));
+        let mut cached = cluster(names.map(|name| with_memory(name, 500)));
         for (i, (node, _)) in tasks.iter().enumerate() {
-            kept.put_task(&running(&format!("t{i}"), names[*node], &spec));
+            cached.put_task(&running(&format!("t{i}"), names[*node], &spec));
         }
         for (i, (node, may_overlap)) in tasks.iter().enumerate() {
-            let mut anew = kept.clone();
-            anew.rankings.forget();
+            let mut uncached = cached.clone();
+            uncached.rankings.invalidate();
             let old = (format!("t{i}"), names[*node]);
             let old = (old.0.as_str(), old.1);
-            let outcome = succeed(&mut kept, (&spec, &[]), old, *may_overlap);
-            prop_assert_eq!(&outcome, &succeed(&mut anew, (&spec, &[]), old, *may_overlap));
-            prop_assert_eq!(&kept, &anew);
-            prop_assert!(kept.node(old.1).unwrap().tasks.contains_key(old.0));
+            let outcome = replace_task(&mut cached, (&spec, &[]), old, *may_overlap);
+            prop_assert_eq!(&outcome, &replace_task(&mut uncached, (&spec, &[]), old, *may_overlap));
+            prop_assert_eq!(&cached, &uncached);
+            prop_assert!(cached.node(old.1).unwrap().tasks.contains_key(old.0));
         }
     }
 }

@@ -56,7 +56,7 @@ impl Settings {
     }
 
     /// What the page says about the secret: never its content.
-    async fn secret(&self) -> String {
+    async fn describe_secret(&self) -> String {
         match tokio::fs::read(&self.secret_file).await {
             Ok(content) => format!("{} bytes in {}", content.len(), self.secret_file),
             Err(error) => format!("cannot read {}: {error}", self.secret_file),
@@ -66,12 +66,12 @@ impl Settings {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let outcome = match env::args().nth(1).as_deref() {
+    let result = match env::args().nth(1).as_deref() {
         None => serve().await,
         Some("check") => check().await,
         Some(other) => Err(io::Error::other(format!("unknown argument \"{other}\""))),
     };
-    match outcome {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("demo-web: {error}");
@@ -98,7 +98,7 @@ async fn serve() -> io::Result<()> {
         // A client that has gone before it was accepted is no reason to stop.
         let Ok((stream, _)) = accepted else { continue };
         let settings = settings.clone();
-        let service = service_fn(move |request| answer(settings.clone(), request));
+        let service = service_fn(move |request| handle_request(settings.clone(), request));
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIMEOUT)
@@ -115,7 +115,7 @@ async fn serve() -> io::Result<()> {
     Ok(())
 }
 
-async fn answer(
+async fn handle_request(
     settings: Arc<Settings>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
@@ -142,7 +142,7 @@ async fn page(settings: &Settings) -> (StatusCode, String) {
         }
     };
     let Settings { task, node, hostname, .. } = settings;
-    let secret = settings.secret().await;
+    let secret = settings.describe_secret().await;
     let text = format!(
         "visits: {visits}\ntask: {task}\nnode: {node}\nhostname: {hostname}\nsecret: {secret}\n"
     );
@@ -151,16 +151,16 @@ async fn page(settings: &Settings) -> (StatusCode, String) {
 
 /// Asks the program in this container whether it is well.
 async fn check() -> io::Result<()> {
-    let ask = async {
+    let probe = async {
         let mut stream = TcpStream::connect(("127.0.0.1", PORT)).await?;
         let request = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(4096).read_to_end(&mut answer).await?;
-        Ok::<_, io::Error>(answer)
+        let mut response = Vec::new();
+        stream.take(4096).read_to_end(&mut response).await?;
+        Ok::<_, io::Error>(response)
     };
-    let answer = tokio::time::timeout(CHECK_TIMEOUT, ask).await??;
-    match answer.starts_with(b"HTTP/1.1 200 ") {
+    let response = tokio::time::timeout(CHECK_TIMEOUT, probe).await??;
+    match response.starts_with(b"HTTP/1.1 200 ") {
         true => Ok(()),
         false => Err(io::Error::other("/healthz does not answer with status 200")),
     }

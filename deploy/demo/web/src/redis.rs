@@ -12,28 +12,28 @@ use tokio::net::TcpStream;
 /// For name lookup, connection and answer together.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes of the longest answer that is read.
-const MAX_ANSWER: u64 = 1024;
+const MAX_RESPONSE_BYTES: u64 = 1024;
 
 /// Adds one to the counter `key` on the server at `address` (`host:port`); gives its new value.
 pub async fn increment(address: &str, key: &str) -> io::Result<i64> {
-    let ask = async {
+    let request = async {
         let mut stream = BufReader::new(TcpStream::connect(address).await?);
-        stream.write_all(&command(&["INCR", key])).await?;
+        stream.write_all(&encode_command(&["INCR", key])).await?;
         let mut line = String::new();
-        (&mut stream).take(MAX_ANSWER).read_line(&mut line).await?;
+        (&mut stream).take(MAX_RESPONSE_BYTES).read_line(&mut line).await?;
         parse_integer(&line)
     };
-    match tokio::time::timeout(TIMEOUT, ask).await {
+    match tokio::time::timeout(TIMEOUT, request).await {
         Ok(result) => result,
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within 2 s")),
     }
 }
 
 /// A command in redis's own protocol: an array of strings with their lengths.
-fn command(words: &[&str]) -> Vec<u8> {
-    let mut text = format!("*{}\r\n", words.len());
-    for word in words {
-        text.push_str(&format!("${}\r\n{word}\r\n", word.len()));
+fn encode_command(args: &[&str]) -> Vec<u8> {
+    let mut text = format!("*{}\r\n", args.len());
+    for arg in args {
+        text.push_str(&format!("${}\r\n{arg}\r\n", arg.len()));
     }
     text.into_bytes()
 }
@@ -55,12 +55,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_states_the_length_of_each_word() {
-        assert_eq!(command(&["INCR", "hits"]), b"*2\r\n$4\r\nINCR\r\n$4\r\nhits\r\n");
+    fn encodes_command_as_bulk_strings() {
+        assert_eq!(encode_command(&["INCR", "hits"]), b"*2\r\n$4\r\nINCR\r\n$4\r\nhits\r\n");
     }
 
     #[test]
-    fn only_an_integer_is_an_answer() {
+    fn accepts_only_integer_responses() {
         assert_eq!(parse_integer(":42\r\n").unwrap(), 42);
         let error = parse_integer("-ERR wrong\r\n").unwrap_err();
         assert_eq!(error.to_string(), "unexpected answer \"-ERR wrong\"");

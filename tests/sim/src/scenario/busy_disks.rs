@@ -8,26 +8,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::starved;
 use crate::client::Client;
-use crate::disk_pace::DiskPace;
-use crate::history::Record;
+use crate::disk_latency::DiskLatency;
+use crate::history::Recorder;
 use crate::membership;
 use crate::scenario::chaos;
 use crate::world::{Settings, World};
 
-const TIME: Duration = Duration::from_secs(60);
+const DURATION: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 4;
 
 pub fn settings(_seed: u64) -> Settings {
-    Settings { hosts: 3, disk_pace: DiskPace::Busy, ..Settings::default() }
+    Settings { hosts: 3, disk_latency: DiskLatency::Busy, ..Settings::default() }
 }
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
-    membership::found(&world, 3).await?;
-    let record = Arc::new(Record::default());
+    membership::bootstrap(&world, 3).await?;
+    let recorder = Arc::new(Recorder::default());
     let stop = CancellationToken::new();
-    let client = |number| tokio::spawn(Client::new(&world, &record, number).run(stop.clone()));
+    let client = |number| tokio::spawn(Client::new(&world, &recorder, number).run(stop.clone()));
     let clients: Vec<_> = (1..=CLIENTS).map(client).collect();
-    let losses = starved::losses(&world, TIME).await;
+    let losses = starved::count_leader_losses(&world, DURATION).await;
     stop.cancel();
     for client in clients {
         client.await.map_err(|e| format!("a client ended: {e}"))?;
@@ -35,8 +35,8 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     if losses > 0 {
         return Err(format!("steady leader: lost {losses} times while the disks were busy"));
     }
-    chaos::rest(&world).await?;
-    record.check()?;
-    let (answered, unknown) = record.counts();
-    Ok(format!("{answered} answers, {unknown} without"))
+    chaos::wait_converged(&world).await?;
+    recorder.check()?;
+    let (completed, unknown) = recorder.counts();
+    Ok(format!("{completed} answers, {unknown} without"))
 }

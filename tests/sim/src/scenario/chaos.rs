@@ -8,69 +8,69 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::cli::Options;
 use crate::client::{Client, REGISTERS};
-use crate::command::Options;
-use crate::history::Record;
+use crate::history::Recorder;
 use crate::world::{Settings, World};
 use crate::{fault, membership};
 
 const CLIENTS: usize = 4;
 /// Between healing and the next acknowledged write: two elections and what is still under way.
-const PROGRESS: Duration = Duration::from_secs(15);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Until all members hold the same.
-const REST: Duration = Duration::from_secs(30);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn settings(seed: u64) -> Settings {
     Settings { snapshot_every: 15 + seed % 60, ..Settings::default() }
 }
 
 pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> {
-    membership::found(&world, if options.seed.is_multiple_of(3) { 5 } else { 3 }).await?;
-    let record = Arc::new(Record::default());
+    membership::bootstrap(&world, if options.seed.is_multiple_of(3) { 5 } else { 3 }).await?;
+    let recorder = Arc::new(Recorder::default());
     let (stop_clients, stop_faults) = (CancellationToken::new(), CancellationToken::new());
     let clients = TaskTracker::new();
     for number in 1..=CLIENTS {
-        clients.spawn(Client::new(&world, &record, number).run(stop_clients.clone()));
+        clients.spawn(Client::new(&world, &recorder, number).run(stop_clients.clone()));
     }
     let faults = tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone()));
-    sleep(Duration::from_secs(options.storm)).await;
+    sleep(Duration::from_secs(options.storm_secs)).await;
     stop_faults.cancel();
     faults.await.map_err(|e| format!("the faults ended: {e}"))?;
-    let progress = heal(&world, &record).await?;
+    let progress = heal(&world, &recorder).await?;
     stop_clients.cancel();
     clients.close();
     clients.wait().await;
-    let rested = rest(&world).await?;
-    let mut last = Client::new(&world, &record, CLIENTS + 2);
+    let converged = wait_converged(&world).await?;
+    let mut last = Client::new(&world, &recorder, CLIENTS + 2);
     for register in 0..REGISTERS {
         // It may come upon hosts that are in no group before it finds the leader.
-        let asked = Instant::now();
+        let start = Instant::now();
         while last.read(register).await.is_none() {
-            if asked.elapsed() > PROGRESS {
+            if start.elapsed() > PROGRESS_TIMEOUT {
                 return Err("progress: a register cannot be read after healing".to_owned());
             }
         }
     }
-    record.check()?;
-    let (answered, unknown) = record.counts();
+    recorder.check()?;
+    let (completed, unknown) = recorder.counts();
     Ok(format!(
-        "{answered} answers, {unknown} without, progress after {progress:?}, rest after {rested:?}"
+        "{completed} answers, {unknown} without, progress after {progress:?}, rest after {converged:?}"
     ))
 }
 
 /// Everything works again; how long it took until a write was acknowledged.
-pub async fn heal(world: &Arc<World>, record: &Arc<Record>) -> Result<Duration, String> {
-    world.trace.note("everything is healed");
+pub async fn heal(world: &Arc<World>, recorder: &Arc<Recorder>) -> Result<Duration, String> {
+    world.trace.record("everything is healed");
     world.conditions().heal();
     for host in 0..world.settings.hosts {
-        world.fill(host, None);
+        world.limit_disk_space(host, None);
         world.start(host).await;
     }
-    Client::new(world, record, CLIENTS + 1).writes_within(PROGRESS).await
+    Client::new(world, recorder, CLIENTS + 1).wait_for_write(PROGRESS_TIMEOUT).await
 }
 
 /// Waits until all members show the same tables.
-pub async fn rest(world: &Arc<World>) -> Result<Duration, String> {
+pub async fn wait_converged(world: &Arc<World>) -> Result<Duration, String> {
     let start = Instant::now();
     loop {
         let raft_ids: Vec<u64> =
@@ -79,7 +79,7 @@ pub async fn rest(world: &Arc<World>) -> Result<Duration, String> {
             .states()
             .into_iter()
             .filter(|(host, ..)| {
-                let id = world.life(*host).and_then(|life| life.replica.raft_id());
+                let id = world.instance(*host).and_then(|instance| instance.replica.raft_id());
                 id.is_some_and(|id| raft_ids.contains(&id))
             })
             .map(|(_, version, digest)| (version, digest))
@@ -88,8 +88,10 @@ pub async fn rest(world: &Arc<World>) -> Result<Duration, String> {
         if same && !states.is_empty() {
             return Ok(start.elapsed());
         }
-        if start.elapsed() > REST {
-            return Err(format!("progress: members differ {REST:?} after healing: {states:?}"));
+        if start.elapsed() > CONVERGE_TIMEOUT {
+            return Err(format!(
+                "progress: members differ {CONVERGE_TIMEOUT:?} after healing: {states:?}"
+            ));
         }
         sleep(Duration::from_millis(100)).await;
     }

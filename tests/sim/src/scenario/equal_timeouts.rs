@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::history::Record;
+use crate::history::Recorder;
 use crate::membership;
 use crate::scenario::chaos;
 use crate::world::{Settings, World};
 
 /// Leaders that die.
-const DEATHS: usize = 8;
+const CRASHES: usize = 8;
 /// Until the survivors acknowledge a write: a dozen ties in a row.
-const BOUND: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn settings(_seed: u64) -> Settings {
     let election = (Duration::from_millis(1000), Duration::from_millis(1050));
@@ -21,26 +21,26 @@ pub fn settings(_seed: u64) -> Settings {
 }
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
-    membership::found(&world, 3).await?;
-    let record = Arc::new(Record::default());
-    let mut client = Client::new(&world, &record, 1);
+    membership::bootstrap(&world, 3).await?;
+    let recorder = Arc::new(Recorder::default());
+    let mut client = Client::new(&world, &recorder, 1);
     // Messages take long enough for candidates not to hear of each other in time.
-    world.conditions().usual = (30, 40);
-    let mut longest = Duration::ZERO;
+    world.conditions().latency_ms = (30, 40);
+    let mut slowest = Duration::ZERO;
     let mut terms = 0;
-    for _ in 0..DEATHS {
-        client.writes_within(BOUND).await?;
-        let (leader, life) = world.leader().ok_or("nobody leads")?;
-        let before = life.replica.status().map_or(0, |status| status.core_term);
+    for _ in 0..CRASHES {
+        client.wait_for_write(WRITE_TIMEOUT).await?;
+        let (leader, instance) = world.leader().ok_or("nobody leads")?;
+        let before = instance.replica.status().map_or(0, |status| status.core_term);
         world.crash(leader);
-        longest = longest.max(client.writes_within(BOUND).await?);
-        let (_, life) = world.leader().ok_or("nobody leads")?;
-        let after = life.replica.status().map_or(0, |status| status.core_term);
+        slowest = slowest.max(client.wait_for_write(WRITE_TIMEOUT).await?);
+        let (_, instance) = world.leader().ok_or("nobody leads")?;
+        let after = instance.replica.status().map_or(0, |status| status.core_term);
         // One election takes one term; the rest were ties.
         terms += after.saturating_sub(before + 1);
         world.start(leader).await;
     }
-    chaos::heal(&world, &record).await?;
-    chaos::rest(&world).await?;
-    Ok(format!("{DEATHS} elections, {terms} ties, the longest took {longest:?}"))
+    chaos::heal(&world, &recorder).await?;
+    chaos::wait_converged(&world).await?;
+    Ok(format!("{CRASHES} elections, {terms} ties, the longest took {slowest:?}"))
 }

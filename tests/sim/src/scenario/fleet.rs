@@ -9,11 +9,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::managers::{keep_running, node, prepare, rest};
+use super::managers::{add_workers, node, supervise, wait_converged};
 use crate::agent::{Agent, AgentFaults};
-use crate::command::Options;
+use crate::cli::Options;
 use crate::membership;
-use crate::operator::{self, Taste};
+use crate::operator::{self, Workload};
 use crate::world::{Settings, World};
 
 /// Workers, by seed.
@@ -32,35 +32,36 @@ pub fn settings(seed: u64) -> Settings {
 }
 
 pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> {
-    membership::found(&world, 1).await?;
+    membership::bootstrap(&world, 1).await?;
     let agents = AGENTS.start + options.seed * 37 % (AGENTS.end - AGENTS.start);
-    prepare(&world, (0..agents).map(worker)).await?;
+    add_workers(&world, (0..agents).map(worker)).await?;
     let (stop, stop_agents) = (CancellationToken::new(), CancellationToken::new());
     let workers = TaskTracker::new();
     for number in 0..agents {
         let faults = AgentFaults {
             crashes: number.is_multiple_of(2),
             repeats_reports: number.is_multiple_of(3),
-            skipped_looks: if number.is_multiple_of(5) { 8 } else { 0 },
+            skipped_ticks: if number.is_multiple_of(5) { 8 } else { 0 },
         };
         workers.spawn(Agent::new(&world, &name(number), faults).run(stop_agents.clone()));
     }
-    let operator = tokio::spawn(operator::run(Arc::clone(&world), Taste::Picky, stop.clone()));
-    let keeper = tokio::spawn(keep_running(Arc::clone(&world)));
-    let eyes = tokio::spawn(watch(Arc::clone(&world)));
-    world.trouble(true);
-    let storm = Duration::from_secs(options.storm);
-    let _ = tokio::time::timeout(storm, shake(&world)).await;
+    let operator =
+        tokio::spawn(operator::run(Arc::clone(&world), Workload::Constrained, stop.clone()));
+    let supervisor = tokio::spawn(supervise(Arc::clone(&world)));
+    let checker = tokio::spawn(check_commits(Arc::clone(&world)));
+    world.set_faults_enabled(true);
+    let storm = Duration::from_secs(options.storm_secs);
+    let _ = tokio::time::timeout(storm, crash_repeatedly(&world)).await;
     world.start(0).await;
-    world.trouble(false);
+    world.set_faults_enabled(false);
     stop.cancel();
     operator.await.map_err(|e| format!("the operator ended: {e}"))?;
-    let (rested, tasks) = rest(&world).await?;
-    [keeper, eyes].iter().for_each(|task| task.abort());
+    let (converged, tasks) = wait_converged(&world).await?;
+    [supervisor, checker].iter().for_each(|task| task.abort());
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
-    Ok(format!("{tasks} tasks run on {agents} nodes after {rested:?}"))
+    Ok(format!("{tasks} tasks run on {agents} nodes after {converged:?}"))
 }
 
 fn name(number: u64) -> String {
@@ -82,7 +83,7 @@ fn worker(number: u64) -> Node {
 }
 
 /// The manager dies now and then, and comes back to what is on its disk.
-async fn shake(world: &Arc<World>) {
+async fn crash_repeatedly(world: &Arc<World>) {
     loop {
         sleep(world.millis(1_500..8_000)).await;
         world.crash(0);
@@ -92,18 +93,18 @@ async fn shake(world: &Arc<World>) {
 }
 
 /// Holds every commit against the laws.
-async fn watch(world: Arc<World>) {
+async fn check_commits(world: Arc<World>) {
     loop {
-        let Some(life) = world.life(0) else {
+        let Some(instance) = world.instance(0) else {
             sleep(Duration::from_millis(20)).await;
             continue;
         };
-        let mut commits = life.replica.store().subscribe();
-        while let Some(commit) = life.died.run_until_cancelled(commits.next()).await {
+        let mut commits = instance.replica.store().subscribe();
+        while let Some(commit) = instance.terminated.run_until_cancelled(commits.next()).await {
             if commit.is_err() {
                 commits.resync();
             }
-            world.look(0);
+            world.observe(0);
         }
     }
 }

@@ -16,15 +16,15 @@ use tokio_util::task::TaskTracker;
 
 use super::chaos;
 use crate::agent::{Agent, AgentFaults};
-use crate::command::Options;
-use crate::history::Record;
+use crate::cli::Options;
+use crate::history::Recorder;
 use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
 const AGENTS: [&str; 3] = ["w1", "w2", "w3"];
 /// Until all services run: nodes that fell silent come back, restarts wait five seconds, updates
 /// watch each task for as long.
-const REST: Duration = Duration::from_secs(150);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
 
 pub fn settings(seed: u64) -> Settings {
     // A second apart, as clocks that are kept are.
@@ -33,8 +33,8 @@ pub fn settings(seed: u64) -> Settings {
 }
 
 pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> {
-    membership::found(&world, 3).await?;
-    prepare(&world, AGENTS.into_iter().map(node)).await?;
+    membership::bootstrap(&world, 3).await?;
+    add_workers(&world, AGENTS.into_iter().map(node)).await?;
     let stop = CancellationToken::new();
     let stop_faults = CancellationToken::new();
     let workers = TaskTracker::new();
@@ -43,37 +43,37 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
         workers.spawn(Agent::new(&world, node_id, AgentFaults::default()).run(stop_agents.clone()));
     }
     let operator =
-        tokio::spawn(operator::run(Arc::clone(&world), operator::Taste::Plain, stop.clone()));
-    let keeper = tokio::spawn(keep_running(Arc::clone(&world)));
+        tokio::spawn(operator::run(Arc::clone(&world), operator::Workload::Simple, stop.clone()));
+    let supervisor = tokio::spawn(supervise(Arc::clone(&world)));
     let faults = tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone()));
-    world.trouble(true);
-    sleep(Duration::from_secs(options.storm)).await;
-    world.trouble(false);
+    world.set_faults_enabled(true);
+    sleep(Duration::from_secs(options.storm_secs)).await;
+    world.set_faults_enabled(false);
     stop_faults.cancel();
     faults.await.map_err(|e| format!("the faults ended: {e}"))?;
-    let progress = chaos::heal(&world, &Arc::new(Record::default())).await?;
+    let progress = chaos::heal(&world, &Arc::new(Recorder::default())).await?;
     stop.cancel();
     operator.await.map_err(|e| format!("the operator ended: {e}"))?;
-    let (rested, tasks) = rest(&world).await?;
-    keeper.abort();
+    let (converged, tasks) = wait_converged(&world).await?;
+    supervisor.abort();
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
-    chaos::rest(&world).await?;
-    Ok(format!("progress after {progress:?}, {tasks} tasks run after {rested:?}"))
+    chaos::wait_converged(&world).await?;
+    Ok(format!("progress after {progress:?}, {tasks} tasks run after {converged:?}"))
 }
 
 /// Adds the workers, as if they had joined with a token.
-pub async fn prepare(
+pub async fn add_workers(
     world: &Arc<World>,
     nodes: impl IntoIterator<Item = Node>,
 ) -> Result<(), String> {
-    while world.leader().is_none_or(|(_, life)| !life.leader_state.borrow().is_known()) {
+    while world.leader().is_none_or(|(_, instance)| !instance.leader_state.borrow().is_known()) {
         sleep(Duration::from_millis(50)).await;
     }
-    let (host, life) = world.leader().ok_or("nobody leads")?;
+    let (host, instance) = world.leader().ok_or("nobody leads")?;
     let nodes: Vec<Node> = nodes.into_iter().collect();
-    let store = life.replica.store();
+    let store = instance.replica.store();
     let joined = store.transact(world.now_ns(host), |tx| {
         nodes.iter().try_for_each(|node| tx.create(node.clone()))
     });
@@ -99,9 +99,9 @@ pub fn node(id: &str) -> Node {
 }
 
 /// A manager that gives up is started again, as the host's service manager does.
-pub async fn keep_running(world: Arc<World>) {
+pub async fn supervise(world: Arc<World>) {
     loop {
-        let host = world.next_given_up().await;
+        let host = world.next_failed_host().await;
         world.stop(host).await;
         sleep(world.millis(500..2000)).await;
         world.start(host).await;
@@ -109,20 +109,20 @@ pub async fn keep_running(world: Arc<World>) {
 }
 
 /// Waits until every service runs as it is to; how long that took, and how many tasks run.
-pub async fn rest(world: &Arc<World>) -> Result<(Duration, usize), String> {
+pub async fn wait_converged(world: &Arc<World>) -> Result<(Duration, usize), String> {
     let start = Instant::now();
     loop {
         let outcome = match world.leader() {
-            Some((_, life)) => match life.replica.read_barrier().await {
-                Ok(()) => all_run(&life.replica.store().view()),
+            Some((_, instance)) => match instance.replica.read_barrier().await {
+                Ok(()) => check_services(&instance.replica.store().view()),
                 Err(error) => Err(error.to_string()),
             },
             None => Err("nobody leads".to_owned()),
         };
         match outcome {
             Ok(tasks) => return Ok((start.elapsed(), tasks)),
-            Err(reason) if start.elapsed() > REST => {
-                return Err(format!("progress: {REST:?} after healing: {reason}"));
+            Err(reason) if start.elapsed() > CONVERGE_TIMEOUT => {
+                return Err(format!("progress: {CONVERGE_TIMEOUT:?} after healing: {reason}"));
             }
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
@@ -136,18 +136,18 @@ fn replicas(service: &Service) -> u64 {
     }
 }
 
-fn all_run(view: &View) -> Result<usize, String> {
+fn check_services(view: &View) -> Result<usize, String> {
     let mut count = 0;
     for service in view.all::<Service>() {
-        let wanted = replicas(service);
-        let meant = |task: &&Task| task.desired_state() == TaskState::Running;
-        let tasks: Vec<&Task> = view.tasks_of_service(&service.id).filter(meant).collect();
+        let expected = replicas(service);
+        let should_run = |task: &&Task| task.desired_state() == TaskState::Running;
+        let tasks: Vec<&Task> = view.tasks_of_service(&service.id).filter(should_run).collect();
         let running = tasks.iter().filter(|task| task.state() == TaskState::Running).count();
         let slots: BTreeSet<u64> = tasks.iter().map(|task| task.slot).collect();
-        let right = tasks.len() as u64 == wanted && running == tasks.len();
-        if !right || slots.len() != tasks.len() {
+        let is_converged = tasks.len() as u64 == expected && running == tasks.len();
+        if !is_converged || slots.len() != tasks.len() {
             return Err(format!(
-                "{} is to run {wanted} tasks: {} are to run, {running} do, in slots {slots:?}",
+                "{} is to run {expected} tasks: {} are to run, {running} do, in slots {slots:?}",
                 service.id,
                 tasks.len()
             ));

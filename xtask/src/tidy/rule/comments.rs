@@ -7,25 +7,25 @@ use crate::tidy::violation::Violation;
 const HELP: [&str; 2] = ["#[arg", "#[command"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut note = |line, message: &str| {
+    let mut violations = Vec::new();
+    let mut report = |line, message: &str| {
         let (path, message) = (source.path.clone(), message.to_owned());
-        found.push(Violation { path, line, rule: "comments", message });
+        violations.push(Violation { path, line, rule: "comments", message });
     };
     let lines: Vec<&str> = source.text.lines().map(str::trim).collect();
     let mut above = "";
     for (index, line) in lines.iter().enumerate() {
-        let begins = !above.starts_with("///");
+        let is_first_line = !above.starts_with("///");
         above = line;
-        let Some(text) = line.strip_prefix("///").filter(|_| begins) else { continue };
+        let Some(text) = line.strip_prefix("///").filter(|_| is_first_line) else { continue };
         let next = lines.get(index + 1).copied().unwrap_or_default();
         if text.trim().starts_with(char::is_lowercase) {
-            note(index + 1, "begin a sentence that stands alone, with a capital letter");
+            report(index + 1, "begin a sentence that stands alone, with a capital letter");
         } else if is_one_word(text) && !next.starts_with("///") && !is_help(next) {
-            note(index + 1, "delete the comment, or say what the name does not");
+            report(index + 1, "delete the comment, or say what the name does not");
         }
     }
-    found
+    violations
 }
 
 /// An example in backticks says more than the word that it is.
@@ -43,13 +43,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_comment_that_goes_on_from_the_one_above_is_told() {
+    fn reports_continued_comment() {
         let text = "/// Shortest pause,\nconst A: u8 = 1;\n/// and the longest.\nconst B: u8 = 2;";
         assert_eq!(lines(&check(&source(text))), [3]);
     }
 
     #[test]
-    fn a_comment_of_one_word_is_told() {
+    fn reports_one_word_comment() {
         let fields = [
             "/// Why.\n a: u8",
             "/// `NAME=value`\n b: u8",

@@ -17,36 +17,36 @@ type Module<'a> = Vec<&'a str>;
 type Imports<'a> = BTreeMap<Module<'a>, BTreeMap<Module<'a>, String>>;
 
 pub fn check(sources: &[Source]) -> Vec<Violation> {
-    let real = sources.iter().filter(|source| is_program(source));
+    let real = sources.iter().filter(|source| is_production(source));
     let modules: BTreeMap<Module<'_>, &Source> =
         real.filter_map(|source| Some((module(&source.path)?, source))).collect();
     let imports = imports(&modules);
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for (module, source) in &modules {
-        let Some(circle) = circle(&imports, module) else { continue };
-        let names = circle.iter().chain([module]).filter_map(|module| module.last().copied());
+        let Some(cycle) = find_cycle(&imports, module) else { continue };
+        let names = cycle.iter().chain([module]).filter_map(|module| module.last().copied());
         let names = names.collect::<Vec<_>>().join(" → ");
-        let place = circle.get(1).and_then(|next| imports.get(module)?.get(next));
-        let place = place.map(String::as_str).unwrap_or_default();
-        found.push(Violation {
+        let location = cycle.get(1).and_then(|next| imports.get(module)?.get(next));
+        let location = location.map(String::as_str).unwrap_or_default();
+        violations.push(Violation {
             path: source.path.clone(),
             line: 0,
             rule: "cycles",
-            message: format!("imports go in a circle, {names}, from {place}"),
+            message: format!("imports go in a circle, {names}, from {location}"),
         });
     }
-    found
+    violations
 }
 
-fn is_program(source: &Source) -> bool {
+fn is_production(source: &Source) -> bool {
     let inside = source.path.strip_prefix(SIMULATOR);
     inside.map_or(!source.is_test, |module| !module.contains("tests"))
 }
 
 /// None for what is no module of a crate's library or main program.
 fn module(path: &str) -> Option<Module<'_>> {
-    let (folder, inside) = path.split_once("/src/")?;
-    let mut module = vec![folder];
+    let (dir, inside) = path.split_once("/src/")?;
+    let mut module = vec![dir];
     module.extend(inside.strip_suffix(".rs")?.split('/'));
     if matches!(module[1..], ["lib" | "main"]) {
         module.pop();
@@ -65,9 +65,9 @@ fn imports<'a>(modules: &BTreeMap<Module<'a>, &'a Source>) -> Imports<'a> {
                 continue;
             };
             if modules.contains_key(to) {
-                let place = || format!("{}:{}", source.path, reference.line);
+                let location = || format!("{}:{}", source.path, reference.line);
                 let siblings = imports.entry(from.to_vec()).or_default();
-                siblings.entry(to.to_vec()).or_insert_with(place);
+                siblings.entry(to.to_vec()).or_insert_with(location);
             }
         }
     }
@@ -88,17 +88,18 @@ fn target<'a>(module: &Module<'a>, reference: &'a Reference) -> Module<'a> {
 }
 
 /// The shortest way along imports from a module back to itself, without the return.
-fn circle<'a>(imports: &Imports<'a>, start: &Module<'a>) -> Option<Vec<Module<'a>>> {
-    let mut ways = VecDeque::from([vec![start.clone()]]);
-    let mut seen = BTreeSet::new();
-    while let Some(way) = ways.pop_front() {
-        for next in way.last().and_then(|last| imports.get(last)).into_iter().flat_map(|n| n.keys())
+fn find_cycle<'a>(imports: &Imports<'a>, start: &Module<'a>) -> Option<Vec<Module<'a>>> {
+    let mut paths = VecDeque::from([vec![start.clone()]]);
+    let mut visited = BTreeSet::new();
+    while let Some(path) = paths.pop_front() {
+        for next in
+            path.last().and_then(|last| imports.get(last)).into_iter().flat_map(|n| n.keys())
         {
             if next == start {
-                return Some(way);
+                return Some(path);
             }
-            if seen.insert(next) {
-                ways.push_back([way.as_slice(), std::slice::from_ref(next)].concat());
+            if visited.insert(next) {
+                paths.push_back([path.as_slice(), std::slice::from_ref(next)].concat());
             }
         }
     }
@@ -119,39 +120,39 @@ mod tests {
     }
 
     #[test]
-    fn siblings_that_import_each_other_are_told() {
-        let found = messages(&[
+    fn reports_cycle_between_siblings() {
+        let violations = messages(&[
             ("lib.rs", "mod task; mod node;"),
             ("task.rs", "mod slot;"),
             ("task/slot.rs", "use super::super::node::Node;"),
             ("node.rs", "fn f(task: &crate::task::Task) {}"),
         ]);
-        let ways = [
+        let paths = [
             "node → task → node, from crates/a/src/node.rs:1",
             "task → node → task, from crates/a/src/task/slot.rs:1",
         ];
-        assert_eq!(found, ways.map(|way| format!("imports go in a circle, {way}")));
+        assert_eq!(violations, paths.map(|path| format!("imports go in a circle, {path}")));
     }
 
     #[test]
-    fn the_simulator_is_a_program() {
+    fn checks_simulator_modules() {
         let file = |name: &str, text| source_at(&format!("tests/sim/src/{name}"), text);
-        let found = check(&[
+        let violations = check(&[
             file("main.rs", "mod world; mod network;"),
             file("world.rs", "use crate::network::Link;"),
             file("network.rs", "use crate::world::World;"),
         ]);
-        assert_eq!(found.len(), 2);
+        assert_eq!(violations.len(), 2);
     }
 
     #[test]
-    fn one_way_is_fine_and_so_are_parents_and_tests() {
-        let found = messages(&[
+    fn allows_acyclic_parent_and_test_imports() {
+        let violations = messages(&[
             ("lib.rs", "mod task; mod node; use task::Task;"),
             ("task.rs", "use crate::node::Node; mod slot; use slot::Slot;"),
             ("task/slot.rs", "use super::Task;"),
             ("node.rs", "#[cfg(test)]\nmod tests { use crate::task::Task; }"),
         ]);
-        assert!(found.is_empty(), "{found:?}");
+        assert!(violations.is_empty(), "{violations:?}");
     }
 }

@@ -9,24 +9,24 @@ const TABLE: &[(&str, &[&str])] = &[
     ("swarm-api", &[]),
     ("swarm-budget", &[]),
     ("swarm-client", &["swarm-api"]),
-    ("swarm-room", &[]),
-    ("swarm-engine", &["swarm-room"]),
-    ("swarm-ipc", &[]),
-    ("swarm-tunnel", &["swarm-ipc"]),
-    ("swarm-sockets", &["swarm-ipc"]),
-    ("swarm-overlay-net", &["swarm-tunnel", "swarm-room"]),
-    ("swarm-dns", &["swarm-ipc"]),
-    ("swarm-ca", &["swarm-api", "swarm-room"]),
+    ("swarm-disk", &[]),
+    ("swarm-engine", &["swarm-disk"]),
+    ("swarm-supervisor", &[]),
+    ("swarm-wireguard", &["swarm-supervisor"]),
+    ("swarm-socket-keeper", &["swarm-supervisor"]),
+    ("swarm-overlay-net", &["swarm-wireguard", "swarm-disk"]),
+    ("swarm-dns", &["swarm-supervisor"]),
+    ("swarm-ca", &["swarm-api", "swarm-disk"]),
     ("swarm-scheduler", &["swarm-api"]),
-    ("swarm-raft-store", &["swarm-api", "swarm-room"]),
+    ("swarm-raft-store", &["swarm-api", "swarm-disk"]),
     ("swarm-compose", &["swarm-api"]),
-    ("swarm-docker-json", &["swarm-api"]),
+    ("swarm-docker-types", &["swarm-api"]),
     ("swarm-dockerfile", &[]),
-    ("swarm-containers", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-room"]),
-    ("swarm-build", &["swarm-containers", "swarm-dockerfile", "swarm-engine"]),
-    ("swarm-buildkit", &["swarm-build", "swarm-containers", "swarm-dockerfile", "swarm-engine"]),
+    ("swarm-standalone", &["swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"]),
+    ("swarm-builder", &["swarm-standalone", "swarm-dockerfile", "swarm-engine"]),
+    ("swarm-buildkit", &["swarm-builder", "swarm-standalone", "swarm-dockerfile", "swarm-engine"]),
     ("swarm-docker-api", DOCKER_API),
-    ("swarm-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-json"]),
+    ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
     ("swarm-manager", MANAGER),
     ("swarm-agent", AGENT),
     ("swarm-lab", &[]),
@@ -43,11 +43,11 @@ const TABLE: &[(&str, &[&str])] = &[
 const DOCKER_API: &[&str] = &[
     "swarm-api",
     "swarm-budget",
-    "swarm-build",
+    "swarm-builder",
     "swarm-buildkit",
     "swarm-client",
-    "swarm-containers",
-    "swarm-docker-json",
+    "swarm-standalone",
+    "swarm-docker-types",
     "swarm-dockerfile",
     "swarm-engine",
 ];
@@ -57,17 +57,17 @@ const CTL: &[&str] = &[
     "swarm-ca",
     "swarm-client",
     "swarm-compose",
-    "swarm-docker-json",
+    "swarm-docker-types",
     "swarm-dockerfile",
     "swarm-lab",
-    "swarm-ui",
+    "swarm-web-ui",
 ];
 
 const MANAGER: &[&str] =
-    &["swarm-api", "swarm-budget", "swarm-ca", "swarm-raft-store", "swarm-scheduler", "swarm-room"];
+    &["swarm-api", "swarm-budget", "swarm-ca", "swarm-raft-store", "swarm-scheduler", "swarm-disk"];
 
 const AGENT: &[&str] =
-    &["swarm-api", "swarm-ca", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-room"];
+    &["swarm-api", "swarm-ca", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"];
 
 /// Whatever reads what strangers write.
 const FUZZ: &[&str] = &[
@@ -75,12 +75,12 @@ const FUZZ: &[&str] = &[
     "swarm-budget",
     "swarm-client",
     "swarm-compose",
-    "swarm-containers",
+    "swarm-standalone",
     "swarm-dns",
-    "swarm-docker-json",
+    "swarm-docker-types",
     "swarm-dockerfile",
     "swarm-engine",
-    "swarm-tunnel",
+    "swarm-wireguard",
 ];
 
 /// The composition root: all but the client's side.
@@ -93,16 +93,16 @@ const NODE: &[&str] = &[
     "swarm-scheduler",
     "swarm-manager",
     "swarm-agent",
-    "swarm-containers",
+    "swarm-standalone",
     "swarm-engine",
     "swarm-overlay-net",
     "swarm-dns",
     "swarm-compose",
-    "swarm-docker-json",
+    "swarm-docker-types",
     "swarm-docker-api",
-    "swarm-room",
-    "swarm-sockets",
-    "swarm-ui",
+    "swarm-disk",
+    "swarm-socket-keeper",
+    "swarm-web-ui",
 ];
 
 const ALL: &[&str] = &[
@@ -114,18 +114,18 @@ const ALL: &[&str] = &[
     "swarm-scheduler",
     "swarm-manager",
     "swarm-agent",
-    "swarm-containers",
+    "swarm-standalone",
     "swarm-engine",
     "swarm-overlay-net",
     "swarm-dns",
     "swarm-compose",
-    "swarm-docker-json",
+    "swarm-docker-types",
     "swarm-dockerfile",
     "swarm-docker-api",
     "swarm-lab",
     "swarm-ctl",
     "swarm-node",
-    "swarm-room",
+    "swarm-disk",
 ];
 
 pub fn check(packages: &[Package]) -> Vec<Violation> {
@@ -134,17 +134,18 @@ pub fn check(packages: &[Package]) -> Vec<Violation> {
 
 fn check_one(package: &Package, packages: &[Package]) -> Vec<Violation> {
     let name = package.name.as_str();
-    let note = |message| Violation { path: manifest(package), line: 0, rule: "imports", message };
-    let Some((_, allowed)) = TABLE.iter().find(|(known, _)| *known == name) else {
-        return vec![note(format!("{name} has no row in the table of imports"))];
+    let report = |message| Violation { path: manifest(package), line: 0, rule: "imports", message };
+    let Some((_, allowed)) = TABLE.iter().find(|(entry, _)| *entry == name) else {
+        return vec![report(format!("{name} has no row in the table of imports"))];
     };
-    let ours = package.dependencies.iter().filter(|d| packages.iter().any(|p| p.name == d.name));
-    let wrong = ours.filter(|d| !allowed.contains(&d.name.as_str()) && d.name != name);
+    let internal =
+        package.dependencies.iter().filter(|d| packages.iter().any(|p| p.name == d.name));
+    let forbidden = internal.filter(|d| !allowed.contains(&d.name.as_str()) && d.name != name);
     let list = if allowed.is_empty() { "none of ours".to_owned() } else { allowed.join(", ") };
     let message = |d: &crate::workspace::Dependency| {
         format!("{name} may not use {}: allowed are {list}", d.name)
     };
-    wrong.map(|dependency| note(message(dependency))).collect()
+    forbidden.map(|dependency| report(message(dependency))).collect()
 }
 
 #[cfg(test)]
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_uses_only_what_the_table_allows() {
+    fn reports_forbidden_dependency() {
         let packages = [
             package("swarm-api", &["serde"]),
             package("swarm-scheduler", &["swarm-api", "+swarm-scheduler"]),
@@ -165,13 +166,13 @@ mod tests {
         ];
         assert_eq!(
             messages(&packages),
-            ["swarm-raft-store may not use swarm-scheduler: allowed are swarm-api, swarm-room"]
+            ["swarm-raft-store may not use swarm-scheduler: allowed are swarm-api, swarm-disk"]
         );
     }
 
     #[test]
-    fn a_crate_that_nobody_placed_is_told() {
-        let found = messages(&[package("swarm-extra", &[])]);
-        assert_eq!(found, ["swarm-extra has no row in the table of imports"]);
+    fn reports_crate_missing_from_table() {
+        let violations = messages(&[package("swarm-extra", &[])]);
+        assert_eq!(violations, ["swarm-extra has no row in the table of imports"]);
     }
 }

@@ -10,35 +10,35 @@ const METHODS: [(&str, &str); 2] =
 const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut note = |line, message| {
-        found.push(Violation { path: source.path.clone(), line, rule: "panics", message });
+    let mut violations = Vec::new();
+    let mut report = |line, message| {
+        violations.push(Violation { path: source.path.clone(), line, rule: "panics", message });
     };
     for (method, lint) in METHODS {
-        for line in source.places(&[".", method, "("]) {
-            if !source.in_test(line) && !source.lifts(lint, line) {
+        for line in source.find_tokens(&[".", method, "("]) {
+            if !source.in_test(line) && !source.suppresses(lint, line) {
                 let message = format!(
                     "return an error in place of {method}(), or state the invariant with \
                      #[expect({lint}, reason = \"…\")]"
                 );
-                note(line, message);
+                report(line, message);
             }
         }
     }
-    for line in source.places(&["panic", "!", "("]) {
-        if !source.in_test(line) && !source.lifts("clippy::panic", line) {
-            note(line, "return an error in place of panic!".into());
+    for line in source.find_tokens(&["panic", "!", "("]) {
+        if !source.in_test(line) && !source.suppresses("clippy::panic", line) {
+            report(line, "return an error in place of panic!".into());
         }
     }
     for name in UNFINISHED {
-        for line in source.places(&[name, "!", "("]) {
-            note(line, format!("{name}! is not for finished code"));
+        for line in source.find_tokens(&[name, "!", "("]) {
+            report(line, format!("{name}! is not for finished code"));
         }
     }
-    for &line in &source.facts.ignored {
-        note(line, "no test is ignored: skip it where it cannot run, with the reason".into());
+    for &line in &source.outline.ignored {
+        report(line, "no test is ignored: skip it where it cannot run, with the reason".into());
     }
-    found
+    violations
 }
 
 #[cfg(test)]
@@ -47,21 +47,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unwrap_and_expect_are_for_tests() {
+    fn reports_panics_outside_tests() {
         let text = "fn f() {\n a.unwrap();\n b.expect(\"c\");\n a.unwrap_or(1); panic!();\n}\n\
                     #[cfg(test)]\nmod tests {\n fn t() { a.unwrap() }\n}";
         assert_eq!(lines(&check(&source(text))), [2, 3, 4]);
     }
 
     #[test]
-    fn a_stated_invariant_is_enough() {
+    fn allows_unwrap_with_documented_invariant() {
         let text = "#[expect(clippy::unwrap_used, reason = \"checked above\")]\n\
                     fn f() { a.unwrap() }\n#[allow(clippy::unwrap_used)]\nfn g() { a.unwrap() }";
         assert_eq!(lines(&check(&source(text))), [4]);
     }
 
     #[test]
-    fn unfinished_code_is_told_in_tests_too() {
+    fn reports_placeholders_and_ignore_in_tests() {
         let text = "#[cfg(test)]\nmod tests {\n #[ignore]\n fn t() { todo!() }\n}";
         assert_eq!(lines(&check(&source(text))), [4, 3]);
     }

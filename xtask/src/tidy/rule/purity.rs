@@ -10,24 +10,26 @@ const PURE: [&str; 2] = ["crates/scheduler/src/", "crates/compose/src/"];
 const CLOCKS: [&str; 2] = ["Instant", "SystemTime"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    let mut found = Vec::new();
-    if !PURE.iter().any(|folder| source.path.starts_with(folder)) {
-        return found;
+    let mut violations = Vec::new();
+    if !PURE.iter().any(|dir| source.path.starts_with(dir)) {
+        return violations;
     }
-    let mut note = |line, message: String| {
+    let mut report = |line, message: String| {
         if !source.in_test(line) {
-            found.push(Violation { path: source.path.clone(), line, rule: "purity", message });
+            violations.push(Violation { path: source.path.clone(), line, rule: "purity", message });
         }
     };
     for clock in CLOCKS {
-        for line in source.places(&[clock, ":", ":", "now"]) {
-            note(line, format!("pass the time in: {clock}::now has no place in pure code"));
+        for line in source.find_tokens(&[clock, ":", ":", "now"]) {
+            report(line, format!("pass the time in: {clock}::now has no place in pure code"));
         }
     }
-    for line in source.places(&["async", "fn"]).into_iter().chain(source.places(&[".", "await"])) {
-        note(line, "pure code does not wait".into());
+    for line in
+        source.find_tokens(&["async", "fn"]).into_iter().chain(source.find_tokens(&[".", "await"]))
+    {
+        report(line, "pure code does not wait".into());
     }
-    found
+    violations
 }
 
 #[cfg(test)]
@@ -36,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_and_waiting_are_told_in_pure_code_only() {
+    fn reports_clocks_and_async_only_in_pure_code() {
         let text = "fn f() {\n Instant::now();\n}\nasync fn g() {}";
         assert_eq!(lines(&check(&source_at("crates/scheduler/src/a.rs", text))), [2, 4]);
         assert!(check(&source_at("crates/agent/src/a.rs", text)).is_empty());

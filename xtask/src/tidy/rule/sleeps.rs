@@ -11,16 +11,16 @@ pub fn check(source: &Source) -> Vec<Violation> {
     if source.path.starts_with(SIMULATED) {
         return Vec::new();
     }
-    let hopes = source.facts.sleeps.iter().filter(|sleep| {
+    let fixed_sleeps = source.outline.sleeps.iter().filter(|sleep| {
         !sleep.in_loop && source.in_test(sleep.line) && !source.is_paused(sleep.line)
     });
-    let note = |sleep: &crate::tidy::source::Sleep| Violation {
+    let report = |sleep: &crate::tidy::source::Sleep| Violation {
         path: source.path.clone(),
         line: sleep.line,
         rule: "sleeps",
         message: "wait on a condition with a deadline in place of a sleep".into(),
     };
-    hopes.map(note).collect()
+    fixed_sleeps.map(report).collect()
 }
 
 #[cfg(test)]
@@ -29,14 +29,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sleep_in_a_test_is_told() {
+    fn reports_sleep_in_test() {
         let text = "fn f() { thread::sleep(d); }\n#[test]\nfn t() {\n thread::sleep(d);\n \
                     sleep(d);\n image.sleep(1);\n}";
         assert_eq!(lines(&check(&source(text))), [4, 5]);
     }
 
     #[test]
-    fn a_pause_between_two_looks_is_no_sleep() {
+    fn allows_polling_and_paused_time() {
         let text = "#[test]\nfn t() {\n while !done() {\n sleep(d);\n }\n}\n\
                     #[tokio::test(start_paused = true)]\nasync fn p() { sleep(d).await }";
         assert!(check(&source(text)).is_empty());

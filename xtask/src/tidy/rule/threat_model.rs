@@ -54,11 +54,11 @@ mod tests {
     use crate::tidy::tree::TextFile;
 
     #[test]
-    fn claims_without_an_existing_test_are_reported() {
+    fn reports_claims_without_existing_test() {
         let model = "| Claim | Tests |\n|---|---|\n| a | `exists` |\n| b | `exists`, `renamed` |\n\
                      | c | none |\n\n| Limit | Value |\n|---|---|\n| d | `other` |\n";
         let file = |path: &str, text: &str| TextFile { path: path.into(), text: text.into() };
         let files = vec![file(THREAT_MODEL, model), file("a.rs", "#[test]\nfn exists() {}")];
-        assert_eq!(lines(&check(&Tree::of(files).unwrap())), [4, 5]);
+        assert_eq!(lines(&check(&Tree::from_files(files).unwrap())), [4, 5]);
     }
 }

@@ -6,35 +6,35 @@ use crate::tidy::violation::Violation;
 /// The packages with unsafe code: two call the kernel where no safe binding exists, and one replaces the kernel in tests.
 const ALLOWED: [&str; 3] = ["crates/engine/", "crates/overlay-net/", "tests/sim/"];
 /// How many lines the comment may be above the unsafe block, as the statement may begin before that.
-const LOOK_BACK: usize = 8;
+const MAX_COMMENT_DISTANCE: usize = 8;
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut note = |line, message: &str| {
+    let mut violations = Vec::new();
+    let mut report = |line, message: &str| {
         let (path, message) = (source.path.clone(), message.to_owned());
-        found.push(Violation { path, line, rule: "unsafe", message });
+        violations.push(Violation { path, line, rule: "unsafe", message });
     };
-    let allowed = ALLOWED.iter().any(|folder| source.path.starts_with(folder));
-    if is_root(&source.path) && !allowed && !source.facts.forbids_unsafe {
-        note(1, "the root of a crate needs #![forbid(unsafe_code)]");
+    let allowed = ALLOWED.iter().any(|dir| source.path.starts_with(dir));
+    if is_crate_root(&source.path) && !allowed && !source.outline.forbids_unsafe {
+        report(1, "the root of a crate needs #![forbid(unsafe_code)]");
     }
-    for &line in &source.facts.unsafe_blocks {
-        if !is_explained(source, line) {
-            note(line, "say above the unsafe block why it is sound: // SAFETY: …");
+    for &line in &source.outline.unsafe_blocks {
+        if !has_safety_comment(source, line) {
+            report(line, "say above the unsafe block why it is sound: // SAFETY: …");
         }
     }
-    found
+    violations
 }
 
 /// A file in which a crate begins.
-fn is_root(path: &str) -> bool {
+fn is_crate_root(path: &str) -> bool {
     path.ends_with("/src/lib.rs") || path.ends_with("/src/main.rs") || path.contains("/src/bin/")
 }
 
 /// A comment above the statement, or in its line.
-fn is_explained(source: &Source, line: usize) -> bool {
+fn has_safety_comment(source: &Source, line: usize) -> bool {
     let lines: Vec<&str> = source.text.lines().collect();
-    let first = line.saturating_sub(LOOK_BACK + 1);
+    let first = line.saturating_sub(MAX_COMMENT_DISTANCE + 1);
     let mut above = lines.get(first..line).unwrap_or_default().iter().rev().enumerate();
     above
         .by_ref()
@@ -55,14 +55,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unsafe_block_without_its_reason_is_told() {
+    fn reports_missing_safety_comment() {
         let text = "fn f() {\n // SAFETY: checked above, and the\n // rest too.\n let a =\n \
                     unsafe { b() };\n let c = unsafe { d() };\n}";
         assert_eq!(lines(&check(&source_at("crates/engine/src/a.rs", text))), [6]);
     }
 
     #[test]
-    fn a_crate_that_could_be_unsafe_is_told() {
+    fn reports_missing_forbid_unsafe() {
         assert_eq!(lines(&check(&source_at("crates/api/src/lib.rs", "mod a;"))), [1]);
         assert!(check(&source_at("crates/engine/src/lib.rs", "mod a;")).is_empty());
         let safe = "#![forbid(unsafe_code)]\nmod a;";

@@ -1,6 +1,6 @@
 //! Paths in a file that begin at the root of its crate or above its own module, in imports and in code. Pure.
 
-use super::Word;
+use super::Token;
 
 /// A path as it is written: `crate::a::B`, `super::c`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,56 +10,57 @@ pub struct Reference {
 }
 
 /// All of them; a tree of imports gives one for each leaf.
-pub fn of(words: &[Word]) -> Vec<Reference> {
-    let mut found = Vec::new();
-    let mut at = 0;
-    while at < words.len() {
-        let begins = matches!(words[at].text.as_str(), "crate" | "super") && goes_on(words, at);
-        at = if begins { read(words, at, &[], &mut found) } else { at + 1 };
+pub fn find(tokens: &[Token]) -> Vec<Reference> {
+    let mut references = Vec::new();
+    let mut pos = 0;
+    while pos < tokens.len() {
+        let is_start =
+            matches!(tokens[pos].text.as_str(), "crate" | "super") && has_separator(tokens, pos);
+        pos = if is_start { read(tokens, pos, &[], &mut references) } else { pos + 1 };
     }
-    found
+    references
 }
 
 /// Whether `::` follows.
-fn goes_on(words: &[Word], at: usize) -> bool {
-    let sign = |at: usize| words.get(at).is_some_and(|word| word.text == ":");
-    sign(at + 1) && sign(at + 2)
+fn has_separator(tokens: &[Token], pos: usize) -> bool {
+    let is_colon = |pos: usize| tokens.get(pos).is_some_and(|token| token.text == ":");
+    is_colon(pos + 1) && is_colon(pos + 2)
 }
 
 /// Reads what follows `before`, a segment or a list in braces, to its end; gives the place after it.
-fn read(words: &[Word], at: usize, before: &[String], found: &mut Vec<Reference>) -> usize {
-    let Some(word) = words.get(at) else { return at };
-    if word.text == "{" {
-        return read_list(words, at + 1, before, found);
+fn read(tokens: &[Token], pos: usize, prefix: &[String], references: &mut Vec<Reference>) -> usize {
+    let Some(token) = tokens.get(pos) else { return pos };
+    if token.text == "{" {
+        return read_list(tokens, pos + 1, prefix, references);
     }
-    let mut segments = before.to_vec();
+    let mut segments = prefix.to_vec();
     // A star or the types of a generic end the path.
-    if word.text.starts_with(|c: char| c.is_alphabetic() || c == '_') {
-        segments.push(word.text.clone());
-        if goes_on(words, at) {
-            return read(words, at + 3, &segments, found);
+    if token.text.starts_with(|c: char| c.is_alphabetic() || c == '_') {
+        segments.push(token.text.clone());
+        if has_separator(tokens, pos) {
+            return read(tokens, pos + 3, &segments, references);
         }
     }
-    found.push(Reference { segments, line: word.line });
-    at + 1
+    references.push(Reference { segments, line: token.line });
+    pos + 1
 }
 
 fn read_list(
-    words: &[Word],
-    mut at: usize,
-    before: &[String],
-    found: &mut Vec<Reference>,
+    tokens: &[Token],
+    mut pos: usize,
+    prefix: &[String],
+    references: &mut Vec<Reference>,
 ) -> usize {
-    while let Some(word) = words.get(at) {
-        at = match word.text.as_str() {
-            "}" => return at + 1,
-            "," => at + 1,
+    while let Some(token) = tokens.get(pos) {
+        pos = match token.text.as_str() {
+            "}" => return pos + 1,
+            "," => pos + 1,
             // The new name is no path.
-            "as" => at + 2,
-            _ => read(words, at, before, found),
+            "as" => pos + 2,
+            _ => read(tokens, pos, prefix, references),
         };
     }
-    at
+    pos
 }
 
 #[cfg(test)]
@@ -72,14 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_of_imports_gives_its_leaves() {
+    fn expands_use_tree_to_leaves() {
         let text = "use crate::{a::{self, B as b}, c::*};\nuse super::super::d;\nuse std::fmt;";
         let leaves = ["crate::a::self", "crate::a::B", "crate::c", "super::super::d"];
         assert_eq!(paths(text), leaves);
     }
 
     #[test]
-    fn paths_in_code_are_found_and_visibility_is_none() {
+    fn finds_paths_in_code_and_ignores_visibility() {
         let text = "pub(crate) fn f(a: super::A<crate::b::B>) { say!(crate::c::D::<u8>::new()) }";
         assert_eq!(paths(text), ["super::A", "crate::b::B", "crate::c::D"]);
     }

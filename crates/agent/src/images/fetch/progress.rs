@@ -21,32 +21,32 @@ pub struct Progress<'a> {
 struct State {
     /// By digest, the bytes that were fetched and all bytes.
     blobs: BTreeMap<String, (u64, u64)>,
-    last: Instant,
+    last_report: Instant,
 }
 
 impl<'a> Progress<'a> {
     /// The first message comes after [`INTERVAL`]: most images are there before.
     pub fn new(messages: &'a watch::Sender<String>) -> Self {
-        let state = State { blobs: BTreeMap::new(), last: Instant::now() };
+        let state = State { blobs: BTreeMap::new(), last_report: Instant::now() };
         Self { messages, state: Mutex::new(state) }
     }
 
-    pub fn note(&self, step: &PullProgress) {
+    pub fn update(&self, step: &PullProgress) {
         let mut state = self.state.lock();
         let is_unpacking = step.step == PullStep::Unpacking;
         if !is_unpacking {
             state.blobs.insert(step.digest.clone(), (step.current, step.total));
         }
-        if state.last.elapsed() < INTERVAL {
+        if state.last_report.elapsed() < INTERVAL {
             return;
         }
-        state.last = Instant::now();
-        let sum = |of: fn(&(u64, u64)) -> u64| state.blobs.values().map(of).sum::<u64>();
-        let (fetched, all) = (sum(|blob| blob.0), sum(|blob| blob.1));
+        state.last_report = Instant::now();
+        let sum = |field: fn(&(u64, u64)) -> u64| state.blobs.values().map(field).sum::<u64>();
+        let (fetched, total) = (sum(|blob| blob.0), sum(|blob| blob.1));
         self.messages.send_replace(if is_unpacking {
-            format!("unpacking the image ({})", format_decimal(all))
+            format!("unpacking the image ({})", format_decimal(total))
         } else {
-            format!("fetching the image: {} of {}", format_decimal(fetched), format_decimal(all))
+            format!("fetching the image: {} of {}", format_decimal(fetched), format_decimal(total))
         });
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_pull_tells_how_far_it_is_now_and_then() {
+    async fn rate_limits_progress_messages() {
         let (sender, messages) = watch::channel(String::new());
         let progress = Progress::new(&sender);
         let step = |digest: &str, current| PullProgress {
@@ -65,12 +65,12 @@ mod tests {
             current,
             total: 50_000_000,
         };
-        progress.note(&step("a", 10_000_000));
+        progress.update(&step("a", 10_000_000));
         assert_eq!(*messages.borrow(), "", "most are done before anybody asks");
         tokio::time::advance(INTERVAL).await;
-        progress.note(&step("b", 15_000_000));
+        progress.update(&step("b", 15_000_000));
         assert_eq!(*messages.borrow(), "fetching the image: 25MB of 100MB");
-        progress.note(&step("b", 20_000_000));
+        progress.update(&step("b", 20_000_000));
         assert_eq!(*messages.borrow(), "fetching the image: 25MB of 100MB");
     }
 }

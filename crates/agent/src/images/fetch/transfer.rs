@@ -20,14 +20,14 @@ use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 use tonic::transport::Channel;
 
-use super::Wanted;
-use super::pace::Pace;
+use super::ImageRequest;
+use super::min_throughput::MinThroughput;
 use super::progress::Progress;
 
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of rounds, each of which fetches what the previous one refers to: index, manifest, layers.
-const ROUNDS_MAX: usize = 4;
+const MAX_ROUNDS: usize = 4;
 
 /// Why a transfer failed. It is only logged, because the next source is tried.
 pub(super) type TransferError = Box<dyn std::error::Error + Send + Sync>;
@@ -36,39 +36,39 @@ pub(super) type TransferError = Box<dyn std::error::Error + Send + Sync>;
 pub(super) struct Transfer<'a> {
     pub images: &'a ImageStore,
     pub client: PeerClient<Channel>,
-    pub wanted: &'a Wanted<'a>,
+    pub target: &'a ImageRequest<'a>,
     /// Timeout for the start of each response.
     pub timeout: Duration,
-    pub pace: Pace,
+    pub throughput: MinThroughput,
     pub progress: &'a Progress<'a>,
 }
 
 impl Transfer<'_> {
     /// Fetches and records the image. Returns `None` if the other node does not offer it.
     pub(super) async fn run(mut self) -> Result<Option<Image>, TransferError> {
-        let Wanted { reference, task_id, restriction } = self.wanted;
+        let ImageRequest { reference, task_id, restriction } = self.target;
         let request =
             FindImageRequest { reference: (*reference).into(), task_id: (*task_id).into() };
-        let found = timeout(self.timeout, self.client.find_image(request)).await??.into_inner();
-        if !found.found {
+        let response = timeout(self.timeout, self.client.find_image(request)).await??.into_inner();
+        if !response.found {
             return Ok(None);
         }
         // The digest in a name may be that of an index, of which the peer's image is one part.
-        let digest = reference.split_once('@').map_or(found.manifest_digest.as_str(), |p| p.1);
+        let digest = reference.split_once('@').map_or(response.manifest_digest.as_str(), |p| p.1);
         self.fetch_all(digest).await?;
         Ok(Some(self.images.commit(reference, digest, restriction.as_ref()).await?))
     }
 
     /// Fetches the manifest or index, then the blobs that it refers to.
     async fn fetch_all(&mut self, root: &str) -> Result<(), TransferError> {
-        let mut complete = match &self.wanted.restriction {
+        let mut complete = match &self.target.restriction {
             Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
             None => HashSet::new(),
         };
         let mut needed = vec![(root.to_owned(), None)];
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..MAX_ROUNDS {
             for (digest, size) in needed {
-                let may_reuse = self.wanted.restriction.is_none() || complete.contains(&digest);
+                let may_reuse = self.target.restriction.is_none() || complete.contains(&digest);
                 if !may_reuse || !self.images.has_blob(&digest).await {
                     self.fetch_blob(&digest, size).await?;
                 }
@@ -88,8 +88,8 @@ impl Transfer<'_> {
     async fn fetch_blob(&mut self, digest: &str, size: Option<u64>) -> Result<(), TransferError> {
         let request = FetchBlobRequest {
             digest: digest.to_owned(),
-            reference: self.wanted.reference.to_owned(),
-            task_id: self.wanted.task_id.to_owned(),
+            reference: self.target.reference.to_owned(),
+            task_id: self.target.task_id.to_owned(),
         };
         let stream = timeout(self.timeout, self.client.fetch_blob(request)).await??.into_inner();
         let received = Arc::new(AtomicU64::new(0));
@@ -98,7 +98,7 @@ impl Transfer<'_> {
             counter.fetch_add(chunk.data.len() as u64, Ordering::Relaxed);
         };
         let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
-        let chunks = self.pace.keep(chunks.map_err(io::Error::other));
+        let chunks = self.throughput.enforce(chunks.map_err(io::Error::other));
         let mut stored = pin!(self.images.put_blob(digest, bounded(chunks, size)));
         let total = size.unwrap_or(0);
         loop {
@@ -107,7 +107,7 @@ impl Transfer<'_> {
             }
             let (digest, current) = (digest.to_owned(), received.load(Ordering::Relaxed));
             let step = PullStep::Downloading;
-            self.progress.note(&PullProgress { digest, step, current, total });
+            self.progress.update(&PullProgress { digest, step, current, total });
         }
     }
 }
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_oversized_blob_is_truncated_to_its_declared_size() {
+    async fn truncates_oversized_blob_to_declared_size() {
         static CHUNK: [u8; 1 << 16] = [0; 1 << 16];
         for (size, expected) in [(None, MAX_JSON), (Some(MAX_JSON + 1), MAX_JSON + 1)] {
             let chunks = (0..1024).map(|_| Ok(Bytes::from_static(&CHUNK)));

@@ -11,22 +11,22 @@ pub(crate) enum Traffic {
 }
 
 /// The command that opens `chain`, which is named as in `ip filter FORWARD`.
-pub(crate) fn open(chain: &str, traffic: Traffic) -> String {
-    let tables = |program: &str| match traffic {
+pub(crate) fn allow_command(chain: &str, traffic: Traffic) -> String {
+    let tables = |tool: &str| match traffic {
         Traffic::Containers => {
-            format!("{program} -I FORWARD -i su+ -j ACCEPT; {program} -I FORWARD -o su+ -j ACCEPT")
+            format!("{tool} -I FORWARD -i su+ -j ACCEPT; {tool} -I FORWARD -o su+ -j ACCEPT")
         }
-        Traffic::Nodes(port) => format!("{program} -I INPUT -p udp --dport {port} -j ACCEPT"),
+        Traffic::Nodes(port) => format!("{tool} -I INPUT -p udp --dport {port} -j ACCEPT"),
     };
     match chain.split(' ').collect::<Vec<_>>()[..] {
         ["ip", "filter", "FORWARD" | "INPUT"] => tables("iptables"),
         ["iptables-legacy", ..] => tables("iptables-legacy"),
         ["inet", "firewalld", _] => {
-            let what = match traffic {
+            let args = match traffic {
                 Traffic::Containers => "--zone=trusted --add-interface=su+".to_owned(),
                 Traffic::Nodes(port) => format!("--add-port={port}/udp"),
             };
-            format!("firewall-cmd --permanent {what}; firewall-cmd --reload")
+            format!("firewall-cmd --permanent {args}; firewall-cmd --reload")
         }
         _ => match traffic {
             Traffic::Containers => format!(
@@ -43,8 +43,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chain_is_opened_by_the_program_that_made_it() {
-        for (chain, way) in [
+    fn command_uses_tool_that_created_chain() {
+        for (chain, command) in [
             ("ip filter INPUT", "iptables -I INPUT -p udp --dport 4789 -j ACCEPT"),
             (
                 "iptables-legacy filter INPUT",
@@ -56,12 +56,12 @@ mod tests {
             ),
             ("inet filter input", "nft insert rule inet filter input udp dport 4789 accept"),
         ] {
-            assert_eq!(open(chain, Traffic::Nodes(4789)), way);
+            assert_eq!(allow_command(chain, Traffic::Nodes(4789)), command);
         }
-        let way = open("inet filter forward", Traffic::Containers);
+        let command = allow_command("inet filter forward", Traffic::Containers);
         assert!(
-            way.starts_with("nft insert rule inet filter forward iifname 'su*' accept;"),
-            "{way}"
+            command.starts_with("nft insert rule inet filter forward iifname 'su*' accept;"),
+            "{command}"
         );
     }
 }

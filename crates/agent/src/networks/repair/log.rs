@@ -15,22 +15,22 @@ pub struct Repairs(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
 impl Repairs {
     /// Logs and counts a repair of the networks.
-    pub fn note(&self, repair: &Repair) {
-        let place = &repair.place;
+    pub fn record(&self, repair: &Repair) {
+        let location = &repair.resource;
         match &repair.outcome {
             Ok(changes) => {
-                let what = summary(changes);
-                tracing::warn!("repaired what somebody else had changed: {place}: {what}");
-                changes.iter().for_each(|change| self.count(change.kind.name()));
+                let details = summary(changes);
+                tracing::warn!("repaired what somebody else had changed: {location}: {details}");
+                changes.iter().for_each(|change| self.increment(change.kind.name()));
             }
-            Err(error) => tracing::warn!("could not repair {place}, trying again soon: {error}"),
+            Err(error) => tracing::warn!("could not repair {location}, trying again soon: {error}"),
         }
     }
 
     /// Logs and counts a resolver that somebody else had ended.
-    pub fn note_resolver(&self, whose: &str) {
-        tracing::warn!("repaired what somebody else had changed: resolver {whose}");
-        self.count(RESOLVER);
+    pub fn record_resolver(&self, scope: &str) {
+        tracing::warn!("repaired what somebody else had changed: resolver {scope}");
+        self.increment(RESOLVER);
     }
 
     /// Repairs by kind.
@@ -38,7 +38,7 @@ impl Repairs {
         self.0.lock().iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect()
     }
 
-    fn count(&self, kind: &'static str) {
+    fn increment(&self, kind: &'static str) {
         *self.0.lock().entry(kind).or_default() += 1;
     }
 }
@@ -49,13 +49,13 @@ mod tests {
     use swarm_overlay_net::{Change, ObjectKind};
 
     #[test]
-    fn each_object_counts_for_its_kind_and_a_failure_for_none() {
+    fn counts_changes_by_kind_and_ignores_failures() {
         let repairs = Repairs::default();
         let change = |name: &str| Change { kind: ObjectKind::Route, name: name.into() };
         let changes = vec![change("10.0.0.1/32"), change("10.0.0.2/32")];
-        repairs.note(&Repair { place: "network web".into(), outcome: Ok(changes) });
+        repairs.record(&Repair { resource: "network web".into(), outcome: Ok(changes) });
         let error = swarm_overlay_net::NetError::UnknownNetwork("web".into());
-        repairs.note(&Repair { place: "network web".into(), outcome: Err(error) });
+        repairs.record(&Repair { resource: "network web".into(), outcome: Err(error) });
         assert_eq!(repairs.counts(), BTreeMap::from([("route".to_owned(), 2)]));
     }
 }

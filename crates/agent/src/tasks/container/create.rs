@@ -48,7 +48,7 @@ impl ContainerController {
                 self.node.networks.release(&self.task.id).await.map_err(fatal)?;
                 Ok(self.create(image, false).await?)
             }
-            made => Ok(made?),
+            result => Ok(result?),
         }
     }
 
@@ -56,17 +56,17 @@ impl ContainerController {
     async fn create(&self, image: &str, private: bool) -> Result<(), CreateError> {
         let (network, users) = self.network(private).await?;
         let set = self.node.assignments.borrow().clone().unwrap_or_default();
-        let context = self.node.facts.context(&self.task, &self.node.node_id);
+        let context = self.node.node_info.context(&self.task, &self.node.node_id);
         let host_names = self.node.networks.host_names();
         host_names.refresh().await;
         let mut spec =
-            spec::container(&self.task, &set, &context, &host_names.known()).map_err(fatal)?;
+            spec::container(&self.task, &set, &context, &host_names.current()).map_err(fatal)?;
         image.clone_into(&mut spec.image);
         self.node.docker_sockets.mount(&self.task, &mut spec).map_err(fatal)?;
         device_volumes::protect(&self.node.engine, &self.task, &mut spec).await.map_err(fatal)?;
-        let node = &self.node.facts.data_path_addr;
+        let node = &self.node.node_info.data_path_addr;
         spec.hosts = spec::hosts(self.container_spec()?, node).map_err(fatal)?;
-        spec.address = self.own_address(&network).await;
+        spec.address = self.hostname_address(&network).await;
         (spec.network, spec.users) = (network, users);
         // In a task of its own, because it must not be interrupted half-way.
         let creating = self.creating.clone().lock_owned().await;
@@ -80,21 +80,24 @@ impl ContainerController {
             Ok(_) => Ok(()),
             // An earlier daemon has made it.
             Err(EngineError::AlreadyExists { .. }) if self.find().is_some() => Ok(()),
-            Err(EngineError::NoUsers { message, .. }) => Err(CreateError::UserNamespace(message)),
-            Err(EngineError::NoRoom(lack) | EngineError::Image(ImageError::NoRoom(lack))) => {
-                Err(self.no_room(&lack).into())
+            Err(EngineError::UserNamespace { message, .. }) => {
+                Err(CreateError::UserNamespace(message))
             }
+            Err(
+                EngineError::InsufficientSpace(shortage)
+                | EngineError::Image(ImageError::InsufficientSpace(shortage)),
+            ) => Err(self.disk_space_error(&shortage).into()),
             Err(error) => Err(StepError::from(error).into()),
         }
     }
 
     /// The address of the container's hostname in its hosts file: many programs look it up when they start.
-    async fn own_address(&self, network: &NetworkMode) -> Option<IpAddr> {
+    async fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
         let first = self.networks().first().and_then(|n| n.address.parse().ok());
         match network {
             _ if first.is_some() => first,
             NetworkMode::Namespace(_) => self.node.networks.local_address(&self.task.id).await,
-            NetworkMode::Host => self.node.facts.data_path_addr.parse().ok(),
+            NetworkMode::Host => self.node.node_info.data_path_addr.parse().ok(),
             NetworkMode::None => None,
         }
     }

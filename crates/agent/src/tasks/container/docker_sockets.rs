@@ -19,7 +19,7 @@ pub struct DockerSockets {
     /// The same, at paths that the command line names.
     pub named: Vec<PathBuf>,
     /// The folder of all sockets but the named ones.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 impl DockerSockets {
@@ -30,27 +30,27 @@ impl DockerSockets {
         let is_limited = matches!(access, DockerSocket::ReadOnly | DockerSocket::Off);
         for mount in &mut spec.mounts {
             let MountKind::Bind { source, .. } = &mut mount.kind else { continue };
-            let real = std::fs::canonicalize(&*source).unwrap_or_else(|_| source.clone());
-            if !self.is_api(source) && !self.is_api(&real) {
+            let resolved = std::fs::canonicalize(&*source).unwrap_or_else(|_| source.clone());
+            if !self.is_api(source) && !self.is_api(&resolved) {
                 // The sockets of 'swarmctl' give everything.
-                if is_limited && real != self.folder && real.starts_with(&self.folder) {
-                    return Err(SpecError::NoDaemonSocket(source.clone()));
+                if is_limited && resolved != self.dir && resolved.starts_with(&self.dir) {
+                    return Err(SpecError::DaemonSocketDenied(source.clone()));
                 }
                 continue;
             }
             let socket = match access {
                 DockerSocket::Default | DockerSocket::Full => &self.full,
                 DockerSocket::ReadOnly => &self.read_only,
-                DockerSocket::Off => return Err(SpecError::NoDockerSocket),
+                DockerSocket::Off => return Err(SpecError::DockerSocketDenied),
             };
             source.clone_from(socket);
         }
-        spec.hidden.push(self.folder.clone());
+        spec.hidden.push(self.dir.clone());
         if is_limited {
             spec.hidden.extend(self.named.iter().cloned());
             // A socket may be found under more names than one can know here, so the daemon asks who connects.
-            let word = docker_socket::word(access).to_owned();
-            spec.labels.insert(docker_socket::LABEL.into(), word);
+            let value = docker_socket::as_str(access).to_owned();
+            spec.labels.insert(docker_socket::LABEL.into(), value);
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ fn access(task: &Task) -> DockerSocket {
         DockerSocket::Default => {
             container.map_or(DockerSocket::Default, swarm_api::ContainerSpec::docker_socket)
         }
-        decided => decided,
+        access => access,
     }
 }
 
@@ -82,13 +82,13 @@ mod tests {
 
     use super::*;
 
-    fn made(access: DockerSocket, sources: &[&str]) -> Result<ContainerSpec, String> {
+    fn build_spec(access: DockerSocket, sources: &[&str]) -> Result<ContainerSpec, String> {
         let sockets = DockerSockets {
             full: "/run/swarmd/docker/full".into(),
             read_only: "/run/swarmd/docker/look".into(),
             host: "/run/swarmd/docker.sock".into(),
             named: vec!["/run/docker.sock".into()],
-            folder: "/run/swarmd".into(),
+            dir: "/run/swarmd".into(),
         };
         let bind = |source: &&str| {
             let (source, propagation) = (PathBuf::from(source), Default::default());
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn docker_s_socket_is_that_of_the_cluster_as_far_as_the_task_may_have_it() {
+    fn docker_socket_mount_follows_access_level() {
         let sources = |access| {
             let binds = ["/var/run/docker.sock", "/var/run/swarmd/docker.sock", "/srv"];
             let source = |mount: Mount| match mount.kind {
@@ -112,35 +112,35 @@ mod tests {
                 other => panic!("{other:?}"),
             };
             Ok::<_, String>(
-                made(access, &binds)?.mounts.into_iter().map(source).collect::<Vec<_>>(),
+                build_spec(access, &binds)?.mounts.into_iter().map(source).collect::<Vec<_>>(),
             )
         };
-        let (full, look) = ("/run/swarmd/docker/full", "/run/swarmd/docker/look");
+        let (full, read_only) = ("/run/swarmd/docker/full", "/run/swarmd/docker/look");
         assert_eq!(sources(DockerSocket::Default).unwrap(), [full, full, "/srv"]);
-        assert_eq!(sources(DockerSocket::ReadOnly).unwrap(), [look, look, "/srv"]);
+        assert_eq!(sources(DockerSocket::ReadOnly).unwrap(), [read_only, read_only, "/srv"]);
         assert!(sources(DockerSocket::Off).unwrap_err().contains("--docker-socket off"));
     }
 
     #[test]
-    fn the_daemon_s_other_sockets_are_for_those_that_may_do_everything() {
+    fn other_daemon_sockets_require_full_access() {
         let other = ["/run/swarmd/swarmd.sock"];
-        assert!(made(DockerSocket::Full, &other).is_ok());
+        assert!(build_spec(DockerSocket::Full, &other).is_ok());
         for access in [DockerSocket::ReadOnly, DockerSocket::Off] {
-            assert!(made(access, &other).unwrap_err().contains("/run/swarmd/swarmd.sock"));
+            assert!(build_spec(access, &other).unwrap_err().contains("/run/swarmd/swarmd.sock"));
         }
     }
 
     #[test]
-    fn a_container_that_may_not_do_everything_says_so_whatever_it_mounts() {
-        let label = |access| made(access, &[]).unwrap().labels.remove(docker_socket::LABEL);
+    fn restricted_container_is_labeled_regardless_of_mounts() {
+        let label = |access| build_spec(access, &[]).unwrap().labels.remove(docker_socket::LABEL);
         assert_eq!(label(DockerSocket::Full), None);
         assert_eq!(label(DockerSocket::ReadOnly).as_deref(), Some("read-only"));
         assert_eq!(label(DockerSocket::Off).as_deref(), Some("off"));
     }
 
     #[test]
-    fn a_folder_of_the_node_does_not_show_the_daemon_s_sockets() {
-        let hidden = |access| made(access, &["/var/run"]).unwrap().hidden;
+    fn directory_mount_hides_daemon_sockets() {
+        let hidden = |access| build_spec(access, &["/var/run"]).unwrap().hidden;
         assert_eq!(hidden(DockerSocket::Full), [Path::new("/run/swarmd")]);
         for access in [DockerSocket::ReadOnly, DockerSocket::Off] {
             assert_eq!(hidden(access), [Path::new("/run/swarmd"), Path::new("/run/docker.sock")]);

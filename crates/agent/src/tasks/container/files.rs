@@ -23,7 +23,7 @@ pub struct Files<'a> {
 type Values<'a> = HashMap<(Source, &'a str), &'a [u8]>;
 
 impl<'a> Files<'a> {
-    pub fn all(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
+    pub fn build(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
         let values = self.values();
         let secrets = self.spec.secrets.iter().map(|s| {
             let data = self.set.secrets.get(&s.secret_id);
@@ -49,10 +49,11 @@ impl<'a> Files<'a> {
         let Some(data) = data.filter(|_| self.set.templates.contains(id)) else {
             return Ok(data.cloned());
         };
-        let failed = |error| SpecError::File { name: name.to_owned(), error };
-        let text = std::str::from_utf8(data).map_err(|_| failed(TemplateError::NotText))?;
-        let filled = self.templates.file(text, &|source, key| values.get(&(source, key)).copied());
-        Ok(Some(Data::new(Zeroizing::new(filled.map_err(failed)?.into_bytes()))))
+        let failed = |error| SpecError::FileTemplate { name: name.to_owned(), error };
+        let text = std::str::from_utf8(data).map_err(|_| failed(TemplateError::InvalidUtf8))?;
+        let expanded =
+            self.templates.file(text, &|source, key| values.get(&(source, key)).copied());
+        Ok(Some(Data::new(Zeroizing::new(expanded.map_err(failed)?.into_bytes()))))
     }
 
     /// The last definition of a variable takes precedence.
@@ -77,18 +78,18 @@ fn file(
     name: &str,
     target: Option<&FileTarget>,
     data: Option<Data>,
-    folder: &str,
+    dir: &str,
 ) -> Result<engine::SecretFile, SpecError> {
-    let data = data.ok_or_else(|| SpecError::NoFile { kind, name: name.to_owned() })?;
+    let data = data.ok_or_else(|| SpecError::MissingFile { kind, name: name.to_owned() })?;
     let target = target.cloned().unwrap_or_default();
     let path = if target.name.is_empty() { name } else { &target.name };
-    let id = |what: &'static str, text: &str| match text {
+    let id = |field: &'static str, text: &str| match text {
         "" => Ok(0),
-        text => text.parse().map_err(|_| SpecError::Invalid { what, value: text.to_owned() }),
+        text => text.parse().map_err(|_| SpecError::Invalid { field, value: text.to_owned() }),
     };
     Ok(engine::SecretFile {
         // An absolute target replaces the folder.
-        target: PathBuf::from(folder).join(path),
+        target: PathBuf::from(dir).join(path),
         uid: id("uid", &target.uid)?,
         gid: id("gid", &target.gid)?,
         mode: target.mode,

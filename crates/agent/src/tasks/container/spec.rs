@@ -13,13 +13,13 @@ use swarm_api::{
     ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount, ResourceRequirements,
     SeccompOptions, TASK_LABEL, Task, host_access, hosts, log_driver, name, seccomp_options, size,
 };
-use swarm_dns::resolv_conf::{Asked, ResolvConf};
+use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_engine::spec as engine;
 
 use super::error::SpecError;
 use super::files::Files;
 use crate::assignment::Assignments;
-use crate::networks::names::asked;
+use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
 
 /// The container of `task`, without its network and its hosts file, which the caller adds.
@@ -35,30 +35,31 @@ pub fn container(
     let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
     let templates = &Expander::new(context);
     let env = spec.env.iter().map(|entry| templates.env(entry));
-    let env = env.chain(task.claimed.iter().map(|claim| Ok(resource_variable(claim))));
+    let env =
+        env.chain(task.assigned_generic_resources.iter().map(|claim| Ok(resource_variable(claim))));
     let env: Vec<String> = env.collect::<Result<_, _>>()?;
     let hostname = if spec.hostname.is_empty() {
-        is_on_host(&task_spec).then(|| context.node_hostname.clone())
+        uses_host_network(&task_spec).then(|| context.node_hostname.clone())
     } else {
         Some(hostname(&spec.hostname, templates)?)
     };
-    let of_host = spec.host_access.clone().unwrap_or_default();
-    let (described, devices): (Vec<_>, Vec<_>) =
-        of_host.devices.into_iter().partition(host_access::is_described);
+    let access = spec.host_access.clone().unwrap_or_default();
+    let (cdi_devices, devices): (Vec<_>, Vec<_>) =
+        access.devices.into_iter().partition(host_access::is_cdi_device);
     let share = |shared| if shared { engine::Sharing::Host } else { engine::Sharing::Private };
     Ok(engine::ContainerSpec {
-        privileged: of_host.privileged,
+        privileged: access.privileged,
         devices: devices.into_iter().map(device).collect(),
-        cdi: described.into_iter().map(|device| device.source).collect(),
-        pid: share(of_host.pid),
-        ipc: share(of_host.ipc),
+        cdi: cdi_devices.into_iter().map(|device| device.source).collect(),
+        pid: share(access.pid),
+        ipc: share(access.ipc),
         id_prefix: swarm_api::id::container_prefix(&task.id),
         name: task.full_name(),
         labels: labels(task, &spec, context),
         image: spec.image.clone(),
         entrypoint: entrypoint(&spec.command),
         cmd: spec.args.clone(),
-        files: Files { spec: &spec, set, templates, env: &env }.all()?,
+        files: Files { spec: &spec, set, templates, env: &env }.build()?,
         env,
         workdir: text(&spec.dir),
         user: text(&spec.user),
@@ -93,9 +94,9 @@ pub fn container(
 /// Fills in `template`, and checks the result: a label in it may be any text.
 fn hostname(template: &str, templates: &Expander<'_>) -> Result<String, SpecError> {
     let name = templates.hostname(template)?;
-    match name::hostname(&name) {
+    match name::validate_hostname(&name) {
         Ok(()) => Ok(name),
-        Err(_) => Err(SpecError::Invalid { what: "hostname", value: name }),
+        Err(_) => Err(SpecError::Invalid { field: "hostname", value: name }),
     }
 }
 
@@ -109,8 +110,8 @@ fn device(device: swarm_api::Device) -> engine::Device {
 fn entrypoint(command: &[String]) -> Option<Vec<String>> {
     match command {
         [] => None,
-        [word] if word.is_empty() => Some(Vec::new()),
-        words => Some(words.to_vec()),
+        [arg] if arg.is_empty() => Some(Vec::new()),
+        args => Some(args.to_vec()),
     }
 }
 
@@ -143,7 +144,7 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
 
 /// The entries of the hosts file, from lines "IP NAME". `node` is the address for `host-gateway`.
 pub fn hosts(spec: &ContainerSpec, node: &str) -> Result<Vec<(IpAddr, String)>, SpecError> {
-    let invalid = |line: &String| SpecError::Invalid { what: "host entry", value: line.clone() };
+    let invalid = |line: &String| SpecError::Invalid { field: "host entry", value: line.clone() };
     let parse = |line: &String| {
         let (ip, name) = line.split_once(' ').ok_or_else(|| invalid(line))?;
         let ip = if ip == hosts::GATEWAY { node } else { ip };
@@ -153,7 +154,7 @@ pub fn hosts(spec: &ContainerSpec, node: &str) -> Result<Vec<(IpAddr, String)>, 
 }
 
 /// Whether the task uses the host's network, and with it the host's name.
-fn is_on_host(task: &swarm_api::TaskSpec) -> bool {
+fn uses_host_network(task: &swarm_api::TaskSpec) -> bool {
     task.networks.first().is_some_and(|n| n.target == "host")
 }
 
@@ -163,18 +164,18 @@ fn resolv_conf(
     task: &swarm_api::TaskSpec,
     host: &ResolvConf,
 ) -> Option<String> {
-    let asked = asked(&spec.dns.clone().unwrap_or_default());
-    if !is_on_host(task) {
-        return Some(host.of_container(&asked).to_string());
+    let overrides = dns_overrides(&spec.dns.clone().unwrap_or_default());
+    if !uses_host_network(task) {
+        return Some(host.for_container(&overrides).to_string());
     }
-    (asked != Asked::default()).then(|| host.on_host(&asked).to_string())
+    (overrides != DnsOverrides::default()).then(|| host.for_host_network(&overrides).to_string())
 }
 
 fn mount(mount: &Mount, templates: &Expander<'_>) -> Result<engine::Mount, SpecError> {
     let source = templates.value(&mount.source)?;
     // A label or hostname in a template must not lead out of the directory that the spec names.
     if source != mount.source && source.split('/').any(|component| component == "..") {
-        return Err(SpecError::Invalid { what: "expanded mount source", value: source });
+        return Err(SpecError::Invalid { field: "expanded mount source", value: source });
     }
     let read_only = mount.read_only;
     let kind = match mount.r#type() {
@@ -188,8 +189,8 @@ fn mount(mount: &Mount, templates: &Expander<'_>) -> Result<engine::Mount, SpecE
             name: source,
             read_only,
             nocopy: mount.volume_nocopy,
-            labels: expanded(&mount.volume_labels, templates)?,
-            options: expanded(&mount.volume_driver_opts, templates)?,
+            labels: expand_values(&mount.volume_labels, templates)?,
+            options: expand_values(&mount.volume_driver_opts, templates)?,
         },
         Type::Tmpfs => engine::MountKind::Tmpfs {
             size: u64::try_from(mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
@@ -200,7 +201,7 @@ fn mount(mount: &Mount, templates: &Expander<'_>) -> Result<engine::Mount, SpecE
     Ok(engine::Mount { target: templates.value(&mount.target)?.into(), kind })
 }
 
-fn expanded(
+fn expand_values(
     pairs: &BTreeMap<String, String>,
     templates: &Expander<'_>,
 ) -> Result<BTreeMap<String, String>, TemplateError> {
@@ -216,7 +217,7 @@ fn propagation(text: &str) -> Result<engine::Propagation, SpecError> {
         "rshared" => engine::Propagation::Rshared,
         "shared" => engine::Propagation::Shared,
         _ => {
-            return Err(SpecError::Invalid { what: "bind propagation", value: text.to_owned() });
+            return Err(SpecError::Invalid { field: "bind propagation", value: text.to_owned() });
         }
     })
 }
@@ -273,13 +274,13 @@ fn log_limits(driver: Option<&LogDriver>) -> Result<engine::LogLimits, SpecError
     if let Some(value) = driver.options.get("max-size") {
         let bytes = size::parse_ram(value).ok().and_then(|b| u64::try_from(b).ok());
         limits.max_size = bytes.filter(|b| *b > 0).ok_or_else(|| SpecError::Invalid {
-            what: "log option max-size",
+            field: "log option max-size",
             value: value.clone(),
         })?;
     }
     if let Some(value) = driver.options.get("max-file") {
         limits.max_files = value.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
-            SpecError::Invalid { what: "log option max-file", value: value.clone() }
+            SpecError::Invalid { field: "log option max-file", value: value.clone() }
         })?;
     }
     Ok(limits)
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_mounted_under_run_secrets_unless_its_target_is_absolute() {
+    fn relative_secret_target_is_under_run_secrets() {
         let set = Assignments {
             secrets: [("s1".to_owned(), Arc::new(b"x".to_vec().into()))].into(),
             ..Assignments::default()
@@ -316,59 +317,59 @@ mod tests {
             secrets: vec![reference(""), reference("/etc/key")],
             ..Default::default()
         };
-        let made =
+        let actual =
             container(&task(spec), &set, &Context::default(), &ResolvConf::default()).unwrap();
-        let targets: Vec<_> = made.files.iter().map(|f| f.target.display().to_string()).collect();
+        let targets: Vec<_> = actual.files.iter().map(|f| f.target.display().to_string()).collect();
         assert_eq!(targets, ["/run/secrets/db", "/etc/key"]);
     }
 
     #[test]
-    fn on_the_hosts_network_names_are_asked_as_the_host_asks_them() {
+    fn host_network_uses_host_resolv_conf() {
         let mut task = task(ContainerSpec::default());
         let host =
             swarm_api::NetworkAttachmentConfig { target: "host".into(), ..Default::default() };
         task.spec.as_mut().unwrap().networks.push(host);
-        let made =
+        let actual =
             container(&task, &Assignments::default(), &Context::default(), &ResolvConf::default())
                 .unwrap();
-        assert_eq!(made.resolv_conf, None);
+        assert_eq!(actual.resolv_conf, None);
     }
 
     #[test]
-    fn privileges_reach_the_engine() {
+    fn converts_privileges() {
         let mut privileges = swarm_api::Privileges::default();
         for option in ["no-new-privileges", "seccomp=unconfined", "apparmor=web"] {
             privileges.set(option, |_| Ok(String::new())).unwrap();
         }
-        let made = |privileges| {
+        let build = |privileges| {
             let spec = ContainerSpec { privileges, ..Default::default() };
             let (set, context) = (Assignments::default(), Context::default());
             container(&task(spec), &set, &context, &ResolvConf::default()).unwrap()
         };
-        let asked = made(Some(privileges));
-        assert!(asked.no_new_privileges);
-        assert_eq!(asked.seccomp, engine::Seccomp::Unconfined);
-        assert_eq!(asked.apparmor.as_deref(), Some("web"));
-        let plain = made(None);
+        let custom = build(Some(privileges));
+        assert!(custom.no_new_privileges);
+        assert_eq!(custom.seccomp, engine::Seccomp::Unconfined);
+        assert_eq!(custom.apparmor.as_deref(), Some("web"));
+        let plain = build(None);
         assert!(!plain.no_new_privileges && plain.apparmor.is_none());
         assert_eq!(plain.seccomp, engine::Seccomp::Default);
     }
 
     #[test]
-    fn a_secret_that_did_not_come_is_named() {
+    fn missing_secret_error_includes_name() {
         let reference = SecretReference { secret_name: "db".into(), ..Default::default() };
         let spec = ContainerSpec { secrets: vec![reference], ..Default::default() };
-        let made = container(
+        let actual = container(
             &task(spec),
             &Assignments::default(),
             &Context::default(),
             &ResolvConf::default(),
         );
-        assert_eq!(made.unwrap_err().to_string(), "secret db is not available on this node");
+        assert_eq!(actual.unwrap_err().to_string(), "secret db is not available on this node");
     }
 
     #[test]
-    fn a_config_that_is_a_template_is_filled_in_for_its_task() {
+    fn expands_templated_config() {
         let data = |text: &str| Arc::new(text.as_bytes().to_vec().into());
         let template = "{{.Task.Slot}} {{env \"X\"}} {{secret \"key\"}}";
         let set = Assignments {
@@ -392,14 +393,14 @@ mod tests {
             ..Default::default()
         };
         let context = Context { task_slot: "3".into(), ..Context::default() };
-        let made = container(&task(spec), &set, &context, &ResolvConf::default()).unwrap();
-        let text = |index: usize| String::from_utf8(made.files[index].data.to_vec()).unwrap();
+        let actual = container(&task(spec), &set, &context, &ResolvConf::default()).unwrap();
+        let text = |index: usize| String::from_utf8(actual.files[index].data.to_vec()).unwrap();
         assert_eq!(text(1), "3 slot 3 s3cret");
         assert_eq!(text(2), template);
     }
 
     #[test]
-    fn an_expanded_mount_source_cannot_contain_a_parent_component() {
+    fn expanded_mount_source_rejects_parent_component() {
         let source = "/tenants/{{.Service.Labels.dir}}".to_owned();
         let bind = Mount { r#type: Type::Bind.into(), source, ..Mount::default() };
         for (dir, is_valid) in [("a..b", true), ("..", false), ("a/../../etc", false)] {
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn environment_mounts_and_files_share_one_template_budget() {
+    fn env_mounts_and_files_share_template_budget() {
         let label = "{{.Service.Labels.a}}";
         let service_labels = [("a".to_owned(), "x".repeat(1_500_000))].into();
         let context = Context { service_labels, ..Context::default() };
@@ -433,16 +434,16 @@ mod tests {
     }
 
     #[test]
-    fn host_gateway_is_the_nodes_address() {
+    fn host_gateway_resolves_to_node_address() {
         let lines = ["host-gateway docker.internal", "10.0.0.1 db"].map(str::to_owned);
         let spec = ContainerSpec { hosts: lines.into(), ..Default::default() };
-        let made = hosts(&spec, "192.0.2.7").unwrap();
-        let shown: Vec<String> = made.iter().map(|(ip, name)| format!("{ip} {name}")).collect();
-        assert_eq!(shown, ["192.0.2.7 docker.internal", "10.0.0.1 db"]);
+        let actual = hosts(&spec, "192.0.2.7").unwrap();
+        let entries: Vec<String> = actual.iter().map(|(ip, name)| format!("{ip} {name}")).collect();
+        assert_eq!(entries, ["192.0.2.7 docker.internal", "10.0.0.1 db"]);
     }
 
     #[test]
-    fn placeholders_are_filled_in_and_swarm_labels_win() {
+    fn expands_templates_and_overrides_swarm_labels() {
         let spec = ContainerSpec {
             env: vec!["SLOT={{.Task.Slot}}".into()],
             labels: [("com.docker.swarm.task.id".to_owned(), "mine".to_owned())].into(),
@@ -454,11 +455,11 @@ mod tests {
             let names = names.iter().map(|name| (*name).to_owned()).collect();
             GenericResource { kind: kind.into(), count, names }
         };
-        task.claimed = vec![claim("gpu", 0, &["A", "B"]), claim("ssd", 2, &[])];
-        let made =
+        task.assigned_generic_resources = vec![claim("gpu", 0, &["A", "B"]), claim("ssd", 2, &[])];
+        let actual =
             container(&task, &Assignments::default(), &context, &ResolvConf::default()).unwrap();
-        assert_eq!(made.env, ["SLOT=1", "DOCKER_RESOURCE_GPU=A,B", "DOCKER_RESOURCE_SSD=2"]);
-        assert_eq!(made.labels["com.docker.swarm.task.id"], "t1");
-        assert_eq!(made.resolv_conf.unwrap(), "nameserver 127.0.0.11\noptions ndots:0\n");
+        assert_eq!(actual.env, ["SLOT=1", "DOCKER_RESOURCE_GPU=A,B", "DOCKER_RESOURCE_SSD=2"]);
+        assert_eq!(actual.labels["com.docker.swarm.task.id"], "t1");
+        assert_eq!(actual.resolv_conf.unwrap(), "nameserver 127.0.0.11\noptions ndots:0\n");
     }
 }

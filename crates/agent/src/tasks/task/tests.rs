@@ -5,19 +5,19 @@ use swarm_api::{ContainerStatus, PortConfig};
 use tokio::sync::Notify;
 
 use super::*;
-use crate::tasks::ledger::Ledger;
+use crate::tasks::store::TaskStore;
 
 /// Runs until it is told to end; networks named `slow` never come up.
 #[derive(Default)]
-struct Fake {
-    asked: Mutex<Vec<Vec<String>>>,
+struct FakeController {
+    connect_calls: Mutex<Vec<Vec<String>>>,
     progress: Notify,
-    end: Notify,
+    exit: Notify,
     node_restarted: bool,
 }
 
 #[tonic::async_trait]
-impl Controller for Fake {
+impl Controller for FakeController {
     async fn prepare(&self) -> Result<(), StepError> {
         Ok(())
     }
@@ -25,7 +25,7 @@ impl Controller for Fake {
         Ok(())
     }
     async fn wait(&self) -> Result<Exit, StepError> {
-        self.end.notified().await;
+        self.exit.notified().await;
         let detail = (!self.node_restarted).then(|| "unhealthy container".into());
         Ok(Exit { code: 0, detail, node_restarted: self.node_restarted })
     }
@@ -35,7 +35,7 @@ impl Controller for Fake {
     async fn connect(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
         let ids: Vec<String> = networks.iter().map(|n| n.network_id.clone()).collect();
         let is_slow = ids.iter().any(|id| id == "slow");
-        self.asked.lock().push(ids);
+        self.connect_calls.lock().push(ids);
         self.progress.notify_one();
         if is_slow {
             std::future::pending::<()>().await;
@@ -62,8 +62,8 @@ impl Controller for Fake {
 fn task(networks: &[(&str, bool)]) -> Task {
     let attachment = |(id, leaving): &(&str, bool)| NetworkAttachment {
         network_id: (*id).to_owned(),
-        connected: *id != "own",
-        leaving: *leaving,
+        dynamic: *id != "own",
+        detaching: *leaving,
         ..NetworkAttachment::default()
     };
     Task {
@@ -75,78 +75,78 @@ fn task(networks: &[(&str, bool)]) -> Task {
 }
 
 /// The newest report in which the task is connected to these.
-async fn reported(reports: &Reports, connected: &[&str]) -> TaskStatus {
+async fn wait_for_status(reports: &StatusQueue, connected: &[&str]) -> TaskStatus {
     loop {
         let batch = reports.take().await;
         let status = batch.updates()[0].status.clone().unwrap();
-        batch.settle(Vec::new());
-        if status.state() >= TaskState::Running && status.connected == connected {
+        batch.complete(Vec::new());
+        if status.state() >= TaskState::Running && status.connected_networks == connected {
             return status;
         }
     }
 }
 
 #[tokio::test]
-async fn what_is_ordered_while_a_network_does_not_come_up_is_done_at_once() {
+async fn new_command_interrupts_pending_attach() {
     let dir = tempfile::tempdir().unwrap();
-    let reports = Reports::new(Ledger::open(dir.path()).unwrap());
-    let (fake, cancel) = (Arc::new(Fake::default()), CancellationToken::new());
-    let own = [("own", false)];
-    let (orders, receiver) = watch::channel(Order::Run(Box::new(task(&own))));
-    let actor = TaskActor::new(task(&own), fake.clone(), receiver, reports.clone(), cancel);
+    let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+    let (fake, cancel) = (Arc::new(FakeController::default()), CancellationToken::new());
+    let initial = [("own", false)];
+    let (commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task(&initial))));
+    let actor = TaskActor::new(task(&initial), fake.clone(), receiver, reports.clone(), cancel);
     let actor = tokio::spawn(actor.run());
-    reported(&reports, &[]).await;
-    let order = |networks: &[(&str, bool)]| {
-        orders.send_replace(Order::Run(Box::new(task(networks))));
+    wait_for_status(&reports, &[]).await;
+    let command = |networks: &[(&str, bool)]| {
+        commands.send_replace(TaskCommand::Run(Box::new(task(networks))));
     };
-    order(&[("own", false), ("lab", false)]);
-    reported(&reports, &["lab"]).await;
-    order(&[("own", false), ("lab", false), ("slow", false)]);
-    while fake.asked.lock().len() < 2 {
+    command(&[("own", false), ("lab", false)]);
+    wait_for_status(&reports, &["lab"]).await;
+    command(&[("own", false), ("lab", false), ("slow", false)]);
+    while fake.connect_calls.lock().len() < 2 {
         fake.progress.notified().await;
     }
     // Nothing is reported of what was given up, and yet it must be undone.
-    order(&[("own", false), ("lab", false), ("slow", true)]);
-    reported(&reports, &["lab"]).await;
-    order(&[("own", false), ("lab", true)]);
-    reported(&reports, &[]).await;
+    command(&[("own", false), ("lab", false), ("slow", true)]);
+    wait_for_status(&reports, &["lab"]).await;
+    command(&[("own", false), ("lab", true)]);
+    wait_for_status(&reports, &[]).await;
     // That it is gone from the order changes nothing.
-    order(&own);
-    fake.end.notify_one();
-    let status = reported(&reports, &[]).await;
+    command(&initial);
+    fake.exit.notify_one();
+    let status = wait_for_status(&reports, &[]).await;
     assert_eq!(status.err, "task: non-zero exit (0): unhealthy container");
-    orders.send_replace(Order::Remove);
+    commands.send_replace(TaskCommand::Remove);
     assert!(actor.await.unwrap());
-    let asked = fake.asked.lock().clone();
+    let calls = fake.connect_calls.lock().clone();
     assert_eq!(
-        asked,
+        calls,
         [vec!["own", "lab"], vec!["own", "lab", "slow"], vec!["own", "lab"], vec!["own"]]
     );
 }
 
 #[tokio::test]
-async fn a_program_that_ended_with_its_node_has_not_finished_unless_it_is_a_job() {
-    for (desired, ended) in
+async fn exit_on_node_restart_completes_only_jobs() {
+    for (desired, expected) in
         [(TaskState::Running, TaskState::Failed), (TaskState::Complete, TaskState::Complete)]
     {
         let dir = tempfile::tempdir().unwrap();
-        let reports = Reports::new(Ledger::open(dir.path()).unwrap());
-        let fake = Arc::new(Fake { node_restarted: true, ..Fake::default() });
-        fake.end.notify_one();
+        let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let fake = Arc::new(FakeController { node_restarted: true, ..FakeController::default() });
+        fake.exit.notify_one();
         let task = Task { desired_state: desired.into(), ..task(&[]) };
-        let (_orders, receiver) = watch::channel(Order::Run(Box::new(task.clone())));
+        let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
         let cancel = CancellationToken::new();
         let actor = TaskActor::new(task, fake, receiver, reports.clone(), cancel.clone());
         let actor = tokio::spawn(actor.run());
         let status = loop {
-            let status = reported(&reports, &[]).await;
+            let status = wait_for_status(&reports, &[]).await;
             if status.state() > TaskState::Running {
                 break status;
             }
         };
-        assert_eq!(status.state(), ended);
-        let restarted = status.end_reason() == EndReason::NodeRestarted;
-        assert_eq!(restarted, ended == TaskState::Failed, "{status:?}");
+        assert_eq!(status.state(), expected);
+        let restarted = status.termination_reason() == TerminationReason::NodeRestarted;
+        assert_eq!(restarted, expected == TaskState::Failed, "{status:?}");
         cancel.cancel();
         actor.await.unwrap();
     }

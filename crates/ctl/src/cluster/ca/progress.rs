@@ -3,20 +3,20 @@
 use std::io::Write;
 
 use anyhow::Result;
-use swarm_api::text::on_one_line;
+use swarm_api::sanitize::escape_single_line;
 use swarm_api::{Node, RootCa};
 
 use crate::output;
-use swarm_docker_json::node::state;
+use swarm_docker_types::node::state;
 
 /// Most nodes that are listed by name.
-const NAMED_MAX: usize = 5;
+const MAX_LISTED_NODES: usize = 5;
 /// Width of a terminal that does not report it.
-const WIDTH: usize = 80;
+const DEFAULT_WIDTH: usize = 80;
 
 /// The progress at one moment.
 #[derive(Debug, PartialEq)]
-pub struct Progress {
+pub struct RotationProgress {
     digest: String,
     nodes: usize,
     /// Nodes with a certificate of the new root.
@@ -26,25 +26,27 @@ pub struct Progress {
     /// Whether the rotation is complete.
     finished: bool,
     /// `name (state)` of nodes that cannot continue by themselves.
-    absent: Vec<String>,
+    unavailable: Vec<String>,
 }
 
-impl Progress {
+impl RotationProgress {
     /// The progress according to the nodes' reports.
-    pub fn of(root: &RootCa, nodes: &[Node]) -> Self {
+    pub fn new(root: &RootCa, nodes: &[Node]) -> Self {
         let digest = root.rotation.as_ref().map_or(&root.digest, |r| &r.digest).clone();
         let tls = |node: &Node| node.description.as_ref().and_then(|d| d.tls.clone());
         let certified = |n: &Node| tls(n).is_some_and(|t| t.issuer == digest);
         let trusting =
             |n: &Node| tls(n).is_some_and(|t| t.trust_roots == std::slice::from_ref(&digest));
-        let absent = nodes.iter().filter(|n| !n.is_ready());
-        let absent = absent.filter(|n| !(certified(n) && trusting(n)));
+        let unavailable = nodes.iter().filter(|n| !n.is_ready());
+        let unavailable = unavailable.filter(|n| !(certified(n) && trusting(n)));
         Self {
             nodes: nodes.len(),
             certified: nodes.iter().filter(|n| certified(n)).count(),
             trusting: nodes.iter().filter(|n| trusting(n)).count(),
             finished: root.rotation.is_none(),
-            absent: absent.map(|n| format!("{} ({})", n.hostname(), state(n.state()))).collect(),
+            unavailable: unavailable
+                .map(|n| format!("{} ({})", n.hostname(), state(n.state())))
+                .collect(),
             digest,
         }
     }
@@ -55,11 +57,12 @@ impl Progress {
     }
 
     /// The nodes that cannot continue by themselves, if there are any.
-    pub fn absent(&self) -> Option<String> {
-        let absent = &self.absent;
-        let mut names = absent.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
-        if absent.len() > NAMED_MAX {
-            names.push_str(&format!(" and {} more", absent.len() - NAMED_MAX));
+    pub fn unavailable(&self) -> Option<String> {
+        let unavailable = &self.unavailable;
+        let mut names =
+            unavailable.iter().take(MAX_LISTED_NODES).cloned().collect::<Vec<_>>().join(", ");
+        if unavailable.len() > MAX_LISTED_NODES {
+            names.push_str(&format!(" and {} more", unavailable.len() - MAX_LISTED_NODES));
         }
         Some(names).filter(|names| !names.is_empty())
     }
@@ -73,26 +76,26 @@ impl Progress {
             format!("  rotated TLS certificates:  {certified}/{nodes} nodes"),
             format!("  rotated CA certificates:   {trusting}/{nodes} nodes"),
         ];
-        lines.extend(self.absent().map(|names| format!("  waiting for: {names}")));
+        lines.extend(self.unavailable().map(|names| format!("  waiting for: {names}")));
         lines
     }
 }
 
 /// Shows the progress: redrawn in place on a terminal, otherwise a new line for every change.
-pub struct Screen {
+pub struct ProgressPrinter {
     quiet: bool,
     terminal: bool,
     last: Vec<String>,
 }
 
-impl Screen {
+impl ProgressPrinter {
     /// An empty screen.
     pub fn new(quiet: bool) -> Self {
         Self { quiet, terminal: output::is_terminal(), last: Vec::new() }
     }
 
     /// Shows the progress on stdout, as Docker does.
-    pub fn show(&mut self, progress: &Progress) -> Result<()> {
+    pub fn print(&mut self, progress: &RotationProgress) -> Result<()> {
         let lines = progress.lines();
         if self.quiet || lines == self.last {
             return Ok(());
@@ -109,7 +112,7 @@ impl Screen {
     }
 
     fn redraw(&self, lines: &[String]) -> Result<()> {
-        let width = terminal_size::terminal_size().map_or(WIDTH, |(w, _)| usize::from(w.0));
+        let width = terminal_size::terminal_size().map_or(DEFAULT_WIDTH, |(w, _)| usize::from(w.0));
         let mut text = String::new();
         if !self.last.is_empty() {
             text.push_str(&format!("\x1b[{}A", self.last.len()));
@@ -117,7 +120,7 @@ impl Screen {
         text.push_str("\r\x1b[J");
         for line in lines {
             // Lines are cut at the terminal's width, because a wrapped line cannot be redrawn.
-            text.extend(on_one_line(line).chars().take(width.saturating_sub(1)));
+            text.extend(escape_single_line(line).chars().take(width.saturating_sub(1)));
             text.push('\n');
         }
         let mut out = std::io::stdout().lock();
@@ -144,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_says_how_many_nodes_have_what_and_whom_it_waits_for() {
+    fn reports_node_counts_and_blocking_nodes() {
         let rotation = RootRotation { digest: "new".into(), ..RootRotation::default() };
         let root = RootCa { digest: "old".into(), rotation: Some(rotation), ..RootCa::default() };
         let ready = NodeState::NodeReady;
@@ -152,20 +155,21 @@ mod tests {
             node("m1", ready, "new", &["old", "new"]),
             node("w1", NodeState::NodeDown, "old", &["old"]),
         ];
-        let progress = Progress::of(&root, &nodes);
-        let wanted = [
+        let progress = RotationProgress::new(&root, &nodes);
+        let expected = [
             "desired root digest: new",
             "  rotated TLS certificates:  1/2 nodes",
             "  rotated CA certificates:   0/2 nodes",
             "  waiting for: w1 (down)",
         ];
-        assert_eq!(progress.lines(), wanted);
+        assert_eq!(progress.lines(), expected);
         assert!(!progress.is_done());
         let root = RootCa { digest: "new".into(), ..RootCa::default() };
-        let half = [node("m1", ready, "new", &["new"]), node("w1", ready, "new", &["old", "new"])];
-        assert!(!Progress::of(&root, &half).is_done());
-        let whole = [node("m1", ready, "new", &["new"]), node("w1", ready, "new", &["new"])];
-        let progress = Progress::of(&root, &whole);
+        let partial =
+            [node("m1", ready, "new", &["new"]), node("w1", ready, "new", &["old", "new"])];
+        assert!(!RotationProgress::new(&root, &partial).is_done());
+        let complete = [node("m1", ready, "new", &["new"]), node("w1", ready, "new", &["new"])];
+        let progress = RotationProgress::new(&root, &complete);
         assert!(progress.is_done() && progress.lines().len() == 3, "{progress:?}");
     }
 }

@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::Value;
 
-use crate::cluster::recover::{ask_daemon, become_daemon};
-use crate::inspect::FormFlags;
+use crate::cluster::recover::{daemon_output, exec_daemon};
+use crate::inspect::FormatFlags;
 use crate::output;
 
 /// Flags of `cluster snapshot inspect`.
@@ -18,7 +18,7 @@ pub struct InspectFlags {
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
-    form: FormFlags,
+    format: FormatFlags,
     /// Folder of this node's daemon, for the key that it knows
     #[arg(long, value_name = "DIR", default_value = "/var/lib/swarmd")]
     state_dir: PathBuf,
@@ -30,19 +30,19 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Has the daemon's program read the snapshot, which can. No daemon is needed.
     pub fn run(self) -> Result<()> {
-        let form = self.form.read()?;
-        let mut line: Vec<OsString> =
+        let format = self.format.parse()?;
+        let mut args: Vec<OsString> =
             vec!["--state-dir".into(), self.state_dir.into(), "inspect".into()];
         if let Some(file) = self.key_file {
-            line.extend(["--key-file".into(), file.into_os_string()]);
+            args.extend(["--key-file".into(), file.into_os_string()]);
         }
-        if form.is_some() {
-            line.push("--json".into());
+        if format.is_some() {
+            args.push("--json".into());
         }
-        line.extend(["--".into(), self.file.into_os_string()]);
-        let Some(form) = form else { return Err(become_daemon(&line)) };
-        let held: Value =
-            serde_json::from_slice(&ask_daemon(&line)?).context("the answer of swarmd")?;
-        Ok(output::raw(form.write(&held)?.as_bytes())?)
+        args.extend(["--".into(), self.file.into_os_string()]);
+        let Some(format) = format else { return Err(exec_daemon(&args)) };
+        let contents: Value =
+            serde_json::from_slice(&daemon_output(&args)?).context("the answer of swarmd")?;
+        Ok(output::raw(format.render(&contents)?.as_bytes())?)
     }
 }

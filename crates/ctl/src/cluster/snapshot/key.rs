@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::GetRecoveryKeyRequest;
 
-use crate::client::{Client, ask};
-use crate::cluster::edit::change;
+use crate::client::{Client, call};
+use crate::cluster::edit::update_cluster;
 use crate::output;
 
 /// Flags of `cluster snapshot key`.
@@ -23,22 +23,26 @@ impl KeyFlags {
     /// Shows the key, rotated first if asked for.
     pub async fn run(self, client: &Client) -> Result<()> {
         if self.rotate {
-            change(client, |request| request.rotate_recovery_key = true).await?;
+            update_cluster(client, |request| request.rotate_recovery_key = true).await?;
             if !self.quiet {
                 output::line("Successfully rotated recovery key.\n")?;
             }
         }
-        if self.quiet { Ok(output::line(key(client).await?)?) } else { show(client).await }
+        if self.quiet {
+            Ok(output::line(fetch_key(client).await?)?)
+        } else {
+            print_key(client).await
+        }
     }
 }
 
-async fn key(client: &Client) -> Result<String> {
-    Ok(ask!(client, get_recovery_key, GetRecoveryKeyRequest {})?.recovery_key)
+async fn fetch_key(client: &Client) -> Result<String> {
+    Ok(call!(client, get_recovery_key, GetRecoveryKeyRequest {})?.recovery_key)
 }
 
 /// Shows the key and explains its use.
-pub async fn show(client: &Client) -> Result<()> {
-    let key = key(client).await?;
+pub async fn print_key(client: &Client) -> Result<()> {
+    let key = fetch_key(client).await?;
     output::line("To read a snapshot of this cluster you need its recovery key:\n")?;
     output::line(format_args!("    {key}\n"))?;
     Ok(output::line(

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use swarm_api::{ListSnapshotsRequest, SnapshotFile};
 
 use crate::age::ago;
-use crate::client::{Client, local};
+use crate::client::{Client, local_response};
 use crate::listing::{Column, ListFlags, Listing};
-use swarm_docker_json::time::rfc3339;
+use swarm_docker_types::time::rfc3339;
 
 const COLUMNS: &[Column] =
     &[("SAVED", "SavedSince"), ("INDEX", "Index"), ("SIZE", "Size"), ("FILE", "File")];
@@ -25,7 +25,8 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists this manager's snapshots, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let files = local(client.node().list_snapshots(ListSnapshotsRequest {}).await)?.snapshots;
+        let files =
+            local_response(client.node().list_snapshots(ListSnapshotsRequest {}).await)?.snapshots;
         let now = SystemTime::now();
         let rows = files.iter().map(|file| row(file, now)).collect();
         Listing { columns: COLUMNS, rows, key: "File" }.print(&self.list)
@@ -38,7 +39,7 @@ fn row(file: &SnapshotFile, now: SystemTime) -> Value {
         "Index": file.index,
         "SavedSince": ago(file.saved_at.as_ref(), now),
         "SavedAt": rfc3339(file.saved_at.as_ref()),
-        "Size": swarm_api::size::format_decimal(file.bytes),
+        "Size": swarm_api::size::format_decimal(file.size_bytes),
     })
 }
 
@@ -47,8 +48,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_says_how_old_and_how_large_a_snapshot_is() {
-        let file = SnapshotFile { path: "/x".into(), index: 7, bytes: 1500, saved_at: None };
+    fn row_includes_path_and_size() {
+        let file = SnapshotFile { path: "/x".into(), index: 7, size_bytes: 1500, saved_at: None };
         let row = row(&file, SystemTime::UNIX_EPOCH);
         assert_eq!((row["File"].as_str(), row["Size"].as_str()), (Some("/x"), Some("1.5kB")));
     }

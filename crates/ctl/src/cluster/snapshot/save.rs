@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{SaveSnapshotRequest, SavedSnapshot};
+use swarm_api::{SaveSnapshotRequest, SnapshotInfo};
 
 use super::key;
 use crate::client::Client;
@@ -34,36 +34,36 @@ impl SaveFlags {
         if self.file.exists() && !self.force {
             bail!("{name} exists: choose another name, or replace it with --force");
         }
-        let mut part = Part::create(&self.file)?;
-        let saved = receive(client, &mut part).await?;
-        part.finish(self.force).with_context(|| format!("cannot write {name}"))?;
-        let at = format!("index {}, term {}", saved.index, saved.term);
-        let size = swarm_api::size::format_decimal(saved.bytes);
-        output::line(format_args!("Saved the cluster's state ({at}, {size}) to {name}."))?;
+        let mut partial = PartialFile::create(&self.file)?;
+        let saved = receive(client, &mut partial).await?;
+        partial.finish(self.force).with_context(|| format!("cannot write {name}"))?;
+        let position = format!("index {}, term {}", saved.index, saved.term);
+        let size = swarm_api::size::format_decimal(saved.size_bytes);
+        output::line(format_args!("Saved the cluster's state ({position}, {size}) to {name}."))?;
         if self.quiet {
             return Ok(());
         }
         output::line("")?;
-        key::show(client).await
+        key::print_key(client).await
     }
 }
 
-async fn receive(client: &Client, part: &mut Part) -> Result<SavedSnapshot> {
-    let mut pieces = match client.snapshots().save_snapshot(SaveSnapshotRequest {}).await {
-        Ok(answer) => answer.into_inner(),
+async fn receive(client: &Client, partial: &mut PartialFile) -> Result<SnapshotInfo> {
+    let mut chunks = match client.snapshots().save_snapshot(SaveSnapshotRequest {}).await {
+        Ok(response) => response.into_inner(),
         Err(status) => return Err(client.explain(status).await),
     };
     let mut bytes = 0;
     loop {
-        let piece = match pieces.message().await {
-            Ok(piece) => piece.context("the snapshot was cut off on its way: try again")?,
+        let chunk = match chunks.message().await {
+            Ok(chunk) => chunk.context("the snapshot was cut off on its way: try again")?,
             Err(status) => return Err(client.explain(status).await),
         };
-        part.write(&piece.data)?;
-        bytes += piece.data.len() as u64;
-        if let Some(saved) = piece.saved {
-            if saved.bytes != bytes {
-                bail!("{bytes} of {} bytes of the snapshot arrived: try again", saved.bytes);
+        partial.write(&chunk.data)?;
+        bytes += chunk.data.len() as u64;
+        if let Some(saved) = chunk.info {
+            if saved.size_bytes != bytes {
+                bail!("{bytes} of {} bytes of the snapshot arrived: try again", saved.size_bytes);
             }
             return Ok(saved);
         }
@@ -71,13 +71,13 @@ async fn receive(client: &Client, part: &mut Part) -> Result<SavedSnapshot> {
 }
 
 /// A temporary file that gets its final name when it is complete, and is deleted otherwise.
-struct Part {
+struct PartialFile {
     file: File,
     path: PathBuf,
     target: PathBuf,
 }
 
-impl Part {
+impl PartialFile {
     fn create(target: &Path) -> Result<Self> {
         let mut name = target.file_name().context("name a file to save to")?.to_owned();
         name.push(format!(".part-{}", std::process::id()));
@@ -88,8 +88,8 @@ impl Part {
     }
 
     fn write(&mut self, data: &[u8]) -> Result<()> {
-        let written = self.file.write_all(data);
-        written.with_context(|| format!("cannot write {}", self.path.display()))
+        let result = self.file.write_all(data);
+        result.with_context(|| format!("cannot write {}", self.path.display()))
     }
 
     fn finish(self, replace: bool) -> io::Result<()> {
@@ -100,12 +100,12 @@ impl Part {
             // Unlike a rename, a hard link fails if the name exists by now.
             fs::hard_link(&self.path, &self.target)?;
         }
-        let folder = self.target.parent().filter(|p| !p.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+        let dir = self.target.parent().filter(|p| !p.as_os_str().is_empty());
+        File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -116,19 +116,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_its_name_only_when_it_is_whole_and_replaces_none_unasked() {
+    fn saves_atomically_and_overwrites_only_when_forced() {
         let dir = std::env::temp_dir().join(format!("swarmctl-save-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let target = dir.join("x");
-        let mut part = Part::create(&target).unwrap();
-        part.write(b"one").unwrap();
+        let mut partial = PartialFile::create(&target).unwrap();
+        partial.write(b"one").unwrap();
         assert!(!target.exists());
-        drop(part);
+        drop(partial);
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "nothing is left of a half one");
-        for (replace, works) in [(false, true), (false, false), (true, true)] {
-            let mut part = Part::create(&target).unwrap();
-            part.write(b"two").unwrap();
-            assert_eq!(part.finish(replace).is_ok(), works);
+        for (replace, succeeds) in [(false, true), (false, false), (true, true)] {
+            let mut partial = PartialFile::create(&target).unwrap();
+            partial.write(b"two").unwrap();
+            assert_eq!(partial.finish(replace).is_ok(), succeeds);
             assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
         }
         fs::remove_dir_all(&dir).unwrap();

@@ -13,14 +13,14 @@ use tokio::sync::mpsc;
 use super::target::Target;
 
 /// Most bytes that are sent at once.
-const CHUNK: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 
 /// Sends what is written to it. Blocks while that is slow.
-pub struct Sending(pub mpsc::Sender<Bytes>);
+pub struct ChannelWriter(pub mpsc::Sender<Bytes>);
 
-impl Write for Sending {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let bytes = &bytes[..bytes.len().min(CHUNK)];
+        let bytes = &bytes[..bytes.len().min(CHUNK_SIZE)];
         let sent = self.0.blocking_send(Bytes::copy_from_slice(bytes));
         sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
@@ -31,30 +31,30 @@ impl Write for Sending {
 }
 
 /// An archive, piece by piece. Blocks until there is more.
-pub struct Received {
-    pieces: mpsc::Receiver<Bytes>,
+pub struct ChannelReader {
+    chunks: mpsc::Receiver<Bytes>,
     rest: Bytes,
 }
 
-impl Received {
-    pub fn new(pieces: mpsc::Receiver<Bytes>) -> Self {
-        Self { pieces, rest: Bytes::new() }
+impl ChannelReader {
+    pub fn new(chunks: mpsc::Receiver<Bytes>) -> Self {
+        Self { chunks, rest: Bytes::new() }
     }
 }
 
-impl Iterator for Received {
+impl Iterator for ChannelReader {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        self.pieces.blocking_recv()
+        self.chunks.blocking_recv()
     }
 }
 
-impl Read for Received {
+impl Read for ChannelReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
             match self.next() {
-                Some(piece) => self.rest = piece,
+                Some(chunk) => self.rest = chunk,
                 None => return Ok(0),
             }
         }
@@ -65,8 +65,8 @@ impl Read for Received {
 }
 
 /// Packs a file or folder under this name. Without one, the content of the folder.
-pub fn pack(source: &Path, name: &str, to: impl Write) -> Result<()> {
-    let mut archive = Builder::new(BufWriter::with_capacity(CHUNK, to));
+pub fn pack(source: &Path, name: &str, writer: impl Write) -> Result<()> {
+    let mut archive = Builder::new(BufWriter::with_capacity(CHUNK_SIZE, writer));
     archive.follow_symlinks(false);
     let is_link = source.is_symlink() && !name.is_empty();
     if source.is_dir() && !is_link {
@@ -81,12 +81,12 @@ pub fn pack(source: &Path, name: &str, to: impl Write) -> Result<()> {
 /// Unpacks an archive. It comes from a container, which may be anybody's by now, so it may write nothing but the copy: neither
 /// through links in the archive nor through those that an earlier copy has left. Files are the user's own unless it is to
 /// `keep_owners`.
-pub fn unpack(from: impl Read, target: &Target, keep_owners: bool) -> Result<()> {
-    let mut archive = Archive::new(from);
+pub fn unpack(reader: impl Read, target: &Target, keep_owners: bool) -> Result<()> {
+    let mut archive = Archive::new(reader);
     archive.set_preserve_ownerships(keep_owners);
-    let root = Path::new(&target.folder);
+    let root = Path::new(&target.dir);
     // Folders get their permissions last, because these may forbid to write into them.
-    let mut folders = Vec::new();
+    let mut dirs = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry.context("the archive")?;
         let path = entry.path()?.into_owned();
@@ -94,11 +94,11 @@ pub fn unpack(from: impl Read, target: &Target, keep_owners: bool) -> Result<()>
             bail!("the archive has {}, which was not asked for", path.display());
         }
         if entry.header().entry_type() == EntryType::Directory {
-            make_folders(root, &path)?;
-            folders.push(entry);
+            create_dirs(root, &path)?;
+            dirs.push(entry);
             continue;
         }
-        make_folders(root, path.parent().unwrap_or(Path::new("")))?;
+        create_dirs(root, path.parent().unwrap_or(Path::new("")))?;
         if root.join(&path).is_dir() && !root.join(&path).is_symlink() {
             bail!("{} is a folder here, and none in the container", root.join(&path).display());
         }
@@ -109,9 +109,9 @@ pub fn unpack(from: impl Read, target: &Target, keep_owners: bool) -> Result<()>
             bail!("the archive has {}, which leads out of the copy", path.display());
         }
     }
-    folders.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
-    for mut folder in folders {
-        folder.unpack_in(root)?;
+    dirs.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
+    for mut dir in dirs {
+        dir.unpack_in(root)?;
     }
     Ok(())
 }
@@ -121,9 +121,9 @@ fn prepare_hard_link(target: &Target, path: &Path, source: &Path) -> Result<()> 
     if !source.starts_with(&target.name) {
         bail!("the archive has a hard link to {}, which is outside the copy", source.display());
     }
-    let root = Path::new(&target.folder);
+    let root = Path::new(&target.dir);
     // This rejects `..` and symlinks in the parents of the source.
-    make_folders(root, source.parent().unwrap_or(Path::new("")))?;
+    create_dirs(root, source.parent().unwrap_or(Path::new("")))?;
     match fs::remove_file(root.join(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("cannot replace {}", path.display()))
@@ -133,22 +133,22 @@ fn prepare_hard_link(target: &Target, path: &Path, source: &Path) -> Result<()> 
 }
 
 /// Makes the folders of a path below `root` that are not there. Fails if something else is in the place of one.
-fn make_folders(root: &Path, path: &Path) -> Result<()> {
-    let mut place = root.to_owned();
-    for part in path.components() {
-        match part {
+fn create_dirs(root: &Path, path: &Path) -> Result<()> {
+    let mut current = root.to_owned();
+    for component in path.components() {
+        match component {
             Component::CurDir => continue,
-            Component::Normal(name) => place.push(name),
+            Component::Normal(name) => current.push(name),
             _ => bail!("the archive has {}, which leads out of the copy", path.display()),
         }
-        match fs::symlink_metadata(&place) {
-            Ok(found) if found.is_dir() => {}
-            Ok(_) => bail!("{} is no folder here, but one in the container", place.display()),
+        match fs::symlink_metadata(&current) {
+            Ok(metadata) if metadata.is_dir() => {}
+            Ok(_) => bail!("{} is no folder here, but one in the container", current.display()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let made = DirBuilder::new().mode(0o700).create(&place);
-                made.with_context(|| format!("cannot make {}", place.display()))?;
+                let result = DirBuilder::new().mode(0o700).create(&current);
+                result.with_context(|| format!("cannot make {}", current.display()))?;
             }
-            Err(error) => return Err(error).with_context(|| place.display().to_string()),
+            Err(error) => return Err(error).with_context(|| current.display().to_string()),
         }
     }
     Ok(())
@@ -161,12 +161,12 @@ mod tests {
 
     use super::*;
 
-    fn target(folder: &Path, name: &str) -> Target {
-        Target { folder: folder.display().to_string(), name: name.to_owned() }
+    fn target(dir: &Path, name: &str) -> Target {
+        Target { dir: dir.display().to_string(), name: name.to_owned() }
     }
 
     #[test]
-    fn what_is_packed_is_unpacked_under_its_new_name() {
+    fn round_trips_under_new_name() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("a/b")).unwrap();
         fs::write(dir.path().join("a/b/file"), "text").unwrap();
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn hard_links_replace_existing_files_and_stay_within_the_copy() {
+    fn hard_links_replace_files_within_destination_only() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("private"), "secret").unwrap();
         fs::create_dir(dir.path().join("copy")).unwrap();
@@ -203,15 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_writes_nothing_but_the_copy() {
+    fn rejects_entries_outside_destination() {
         let dir = tempfile::tempdir().unwrap();
         let (inside, outside) = (dir.path().join("in"), dir.path().join("out"));
-        for folder in [&inside, &outside] {
-            fs::create_dir(folder).unwrap();
+        for path in [&inside, &outside] {
+            fs::create_dir(path).unwrap();
         }
         fs::write(dir.path().join("file"), "x").unwrap();
         symlink(&outside, dir.path().join("link")).unwrap();
-        let refused = |entries: &[(&str, &str)]| {
+        let unpack_error = |entries: &[(&str, &str)]| {
             let mut archive = Builder::new(Vec::new());
             archive.follow_symlinks(false);
             for (source, name) in entries {
@@ -220,14 +220,14 @@ mod tests {
             let archive = archive.into_inner().unwrap();
             unpack(&archive[..], &target(&inside, "copy"), false).unwrap_err().to_string()
         };
-        assert!(refused(&[("file", ".profile")]).contains("not asked for"));
-        refused(&[("link", "copy"), ("file", "copy/written")]);
+        assert!(unpack_error(&[("file", ".profile")]).contains("not asked for"));
+        unpack_error(&[("link", "copy"), ("file", "copy/written")]);
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
         assert!(!inside.join(".profile").exists());
     }
 
     #[test]
-    fn a_copy_does_not_go_through_the_links_of_an_earlier_one() {
+    fn does_not_follow_symlinks_from_earlier_copy() {
         let dir = tempfile::tempdir().unwrap();
         let (first, second) = (dir.path().join("first"), dir.path().join("second"));
         fs::create_dir_all(second.join("old")).unwrap();
@@ -242,8 +242,8 @@ mod tests {
             unpack(&archive[..], &target(&dir.path().join("home"), "logs"), false)
         };
         copy(&first).unwrap();
-        let refused = copy(&second).unwrap_err().to_string();
-        assert!(refused.contains("is no folder here"), "{refused}");
+        let error = copy(&second).unwrap_err().to_string();
+        assert!(error.contains("is no folder here"), "{error}");
         assert_eq!(fs::read_dir(dir.path().join("keys")).unwrap().count(), 0);
         // The same copy once more is fine.
         copy(&first).unwrap();

@@ -64,7 +64,8 @@ fn parse_swap(text: &str) -> Result<i64, SizeError> {
 
 impl LimitFlags {
     pub fn apply(&self, host: &mut Value) -> Result<()> {
-        let ulimits = self.ulimit.iter().map(|text| ulimit(text)).collect::<Result<Vec<_>>>()?;
+        let ulimits =
+            self.ulimit.iter().map(|text| parse_ulimit(text)).collect::<Result<Vec<_>>>()?;
         set(
             host,
             [
@@ -89,7 +90,7 @@ impl LimitFlags {
     }
 }
 
-fn ulimit(text: &str) -> Result<Value> {
+fn parse_ulimit(text: &str) -> Result<Value> {
     let parsed = text.split_once('=').and_then(|(name, limits)| {
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
         Some((name, soft.parse::<i64>().ok()?, hard.parse::<i64>().ok()?))

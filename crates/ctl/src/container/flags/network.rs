@@ -67,13 +67,14 @@ impl NetworkFlags {
         let mut exposed = BTreeMap::new();
         let mut bindings: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for text in &self.publish {
-            for (target, binding) in published(text)? {
+            for (target, binding) in parse_publish(text)? {
                 exposed.insert(target.clone(), json!({}));
                 bindings.entry(target).or_default().push(binding);
             }
         }
         for text in &self.expose {
-            exposed.extend(targets(text, text)?.into_iter().map(|target| (target, json!({}))));
+            exposed
+                .extend(parse_targets(text, text)?.into_iter().map(|target| (target, json!({}))));
         }
         let endpoints = self.endpoints()?;
         let first = endpoints.first().map(|(name, _)| name.clone());
@@ -108,18 +109,22 @@ impl NetworkFlags {
 
     /// The networks in their order, each with how the container is there; null if that is as usual.
     fn endpoints(&self) -> Result<Vec<(String, Value)>> {
-        let mut all = Vec::new();
+        let mut endpoints = Vec::new();
         for text in &self.network {
-            all.push(if text.contains('=') { long(text)? } else { (text.clone(), json!({})) });
+            endpoints.push(if text.contains('=') {
+                parse_network(text)?
+            } else {
+                (text.clone(), json!({}))
+            });
         }
-        let is_special = !self.network_alias.is_empty()
+        let has_settings = !self.network_alias.is_empty()
             || self.ip.is_some()
             || self.ip6.is_some()
             || self.mac_address.is_some();
-        if all.is_empty() && is_special {
-            all.push(("default".to_owned(), json!({})));
+        if endpoints.is_empty() && has_settings {
+            endpoints.push(("default".to_owned(), json!({})));
         }
-        if let Some((_, first)) = all.first_mut() {
+        if let Some((_, first)) = endpoints.first_mut() {
             let mut addresses = json!({});
             set(
                 &mut addresses,
@@ -135,17 +140,17 @@ impl NetworkFlags {
                 ],
             );
         }
-        if let [(_, only)] = &mut all[..]
+        if let [(_, only)] = &mut endpoints[..]
             && *only == json!({})
         {
             *only = Value::Null;
         }
-        Ok(all)
+        Ok(endpoints)
     }
 }
 
 /// `name=…,alias=…,ip=…`
-fn long(text: &str) -> Result<(String, Value)> {
+fn parse_network(text: &str) -> Result<(String, Value)> {
     let (mut name, mut aliases) = (String::new(), Vec::new());
     let (mut endpoint, mut addresses) = (json!({}), json!({}));
     for field in text.split(',') {
@@ -177,13 +182,13 @@ fn long(text: &str) -> Result<(String, Value)> {
 }
 
 /// The targets of a value of `--publish`, each with its port of the node.
-fn published(text: &str) -> Result<Vec<(String, Value)>> {
+fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
     let (ports, protocol) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let (before, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, published) = before.rsplit_once(':').unwrap_or(("", before));
     let address = address.trim_matches(['[', ']']);
-    let targets = targets(text, &format!("{target}/{protocol}"))?;
-    let (first, last) = if published.is_empty() { (0, 0) } else { range(text, published)? };
+    let targets = parse_targets(text, &format!("{target}/{protocol}"))?;
+    let (first, last) = if published.is_empty() { (0, 0) } else { parse_range(text, published)? };
     let binding = |port: &str| json!({ "HostIp": address, "HostPort": port });
     if first == 0 || targets.len() == 1 {
         return Ok(targets.into_iter().map(|target| (target, binding(published))).collect());
@@ -191,22 +196,22 @@ fn published(text: &str) -> Result<Vec<(String, Value)>> {
     if usize::from(last - first) + 1 != targets.len() {
         bail!("invalid port ranges \"{text}\": both must be of one length, or the target one port");
     }
-    let of_both = (first..=last).zip(targets);
-    Ok(of_both.map(|(port, target)| (target, binding(&port.to_string()))).collect())
+    let pairs = (first..=last).zip(targets);
+    Ok(pairs.map(|(port, target)| (target, binding(&port.to_string()))).collect())
 }
 
 /// `80`, `80-81` or `80/udp` as `80/tcp` and so on. The value of the flag is `text`.
-fn targets(text: &str, ports: &str) -> Result<Vec<String>> {
+fn parse_targets(text: &str, ports: &str) -> Result<Vec<String>> {
     let (ports, protocol) = ports.rsplit_once('/').unwrap_or((ports, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     if !PROTOCOLS.contains(&protocol.as_str()) {
         bail!("invalid protocol \"{protocol}\" in \"{text}\": must be tcp, udp or sctp");
     }
-    let (first, last) = range(text, ports)?;
+    let (first, last) = parse_range(text, ports)?;
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
-fn range(text: &str, ports: &str) -> Result<(u16, u16)> {
+fn parse_range(text: &str, ports: &str) -> Result<(u16, u16)> {
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     let range = first.parse().ok().zip(last.parse().ok());
     range.filter(|(first, last)| *first > 0 && first <= last).with_context(|| {
@@ -221,24 +226,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_published_as_docker_reads_them() {
-        let of = |text: &str| {
-            let all = published(text).unwrap();
-            let one = |(target, port): (String, Value)| {
+    fn parses_docker_publish_syntax() {
+        let parse = |text: &str| {
+            let bindings = parse_publish(text).unwrap();
+            let describe = |(target, port): (String, Value)| {
                 let (address, port) = (port["HostIp"].as_str(), port["HostPort"].as_str());
                 format!("{}:{}>{target}", address.unwrap(), port.unwrap())
             };
-            all.into_iter().map(one).collect::<Vec<_>>().join(" ")
+            bindings.into_iter().map(describe).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(of("80"), ":>80/tcp");
-        assert_eq!(of("8080:80/udp"), ":8080>80/udp");
-        assert_eq!(of("[::1]:8080:80"), "::1:8080>80/tcp");
-        assert_eq!(of("127.0.0.1::80"), "127.0.0.1:>80/tcp");
-        assert_eq!(of("8000-8001:80-81"), ":8000>80/tcp :8001>81/tcp");
+        assert_eq!(parse("80"), ":>80/tcp");
+        assert_eq!(parse("8080:80/udp"), ":8080>80/udp");
+        assert_eq!(parse("[::1]:8080:80"), "::1:8080>80/tcp");
+        assert_eq!(parse("127.0.0.1::80"), "127.0.0.1:>80/tcp");
+        assert_eq!(parse("8000-8001:80-81"), ":8000>80/tcp :8001>81/tcp");
         // Any free one of these.
-        assert_eq!(of("8000-8010:80"), ":8000-8010>80/tcp");
-        for wrong in ["x", "0", "80:", "8000-8001:80-82", "80/icmp", "70000:80"] {
-            assert!(published(wrong).is_err(), "{wrong}");
+        assert_eq!(parse("8000-8010:80"), ":8000-8010>80/tcp");
+        for invalid in ["x", "0", "80:", "8000-8001:80-82", "80/icmp", "70000:80"] {
+            assert!(parse_publish(invalid).is_err(), "{invalid}");
         }
     }
 }

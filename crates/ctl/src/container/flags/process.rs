@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::super::streams::size;
 use super::{list, pairs, set};
 use crate::labels;
-use crate::service::{environment, environment_file};
+use crate::service::{parse_env, read_env_file};
 
 #[derive(Args, Debug)]
 pub struct ProcessFlags {
@@ -90,20 +90,20 @@ impl ProcessFlags {
     pub fn apply(&self, is_attached: bool, config: &mut Value, host: &mut Value) -> Result<()> {
         let mut env = Vec::new();
         for file in &self.env_file {
-            env.extend(environment_file(file)?);
+            env.extend(read_env_file(file)?);
         }
-        env.extend(environment(&self.env, |name| std::env::var(name).ok())?);
+        env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
         let labels = labels::parse(&self.label)?;
         let log = pairs("--log-opt", &self.log_opt)?;
         let has_log = self.log_driver.is_some() || !log.is_null();
-        let of_log =
+        let log_config =
             || json!({ "Type": self.log_driver.as_deref().unwrap_or_default(), "Config": log });
         set(
             host,
             [
                 ("Init", if self.init { json!(true) } else { Value::Null }),
                 ("GroupAdd", list(&self.group_add)),
-                ("LogConfig", if has_log { of_log() } else { Value::Null }),
+                ("LogConfig", if has_log { log_config() } else { Value::Null }),
                 ("ConsoleSize", if self.tty { json!(size()) } else { Value::Null }),
             ],
         );
@@ -111,7 +111,7 @@ impl ProcessFlags {
             config,
             [
                 ("Env", list(&env)),
-                ("Entrypoint", json!(self.entrypoint.as_ref().map(|program| [program]))),
+                ("Entrypoint", json!(self.entrypoint.as_ref().map(|command| [command]))),
                 ("WorkingDir", json!(self.workdir)),
                 ("User", json!(self.user)),
                 ("Tty", json!(self.tty)),
@@ -123,7 +123,7 @@ impl ProcessFlags {
                 ("Labels", if labels.is_empty() { Value::Null } else { json!(labels) }),
                 ("StopSignal", json!(self.stop_signal)),
                 ("StopTimeout", json!(self.stop_timeout)),
-                ("Healthcheck", self.health.wanted()?),
+                ("Healthcheck", self.health.to_config()?),
             ],
         );
         Ok(())
@@ -131,7 +131,7 @@ impl ProcessFlags {
 }
 
 impl HealthFlags {
-    fn wanted(&self) -> Result<Value> {
+    fn to_config(&self) -> Result<Value> {
         let nanos = |time: Option<Duration>| {
             time.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
         };

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_api::{ContainerSpec, Mount, TaskSpec};
-use swarm_docker_json::spec;
+use swarm_docker_types::spec;
 
 use super::{list, set};
 
@@ -33,7 +33,7 @@ pub struct StorageFlags {
 impl StorageFlags {
     pub fn apply(&self, host: &mut Value) -> Result<()> {
         let binds =
-            self.volume.iter().map(|volume| absolute(volume)).collect::<Result<Vec<_>>>()?;
+            self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
         let mut tmpfs = json!({});
         for text in &self.tmpfs {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));
@@ -57,7 +57,7 @@ impl StorageFlags {
     fn mounts(&self) -> Result<Value> {
         let mut mounts = self.mount.clone();
         for mount in &mut mounts {
-            mount.source = absolute(&mount.source)?;
+            mount.source = absolute_source(&mount.source)?;
         }
         let container = ContainerSpec { mounts, ..ContainerSpec::default() };
         let task = TaskSpec { container: Some(container), ..TaskSpec::default() };
@@ -66,13 +66,13 @@ impl StorageFlags {
 }
 
 /// A source that begins with `.` is a path here. Nodes know only whole ones.
-fn absolute(source: &str) -> Result<String> {
+fn absolute_source(source: &str) -> Result<String> {
     let (path, rest) = source.split_at(source.find(':').unwrap_or(source.len()));
     if !matches!(path.split('/').next(), Some("." | "..")) {
         return Ok(source.to_owned());
     }
-    let folder = std::fs::canonicalize(path).with_context(|| format!("cannot mount {path}"))?;
-    Ok(format!("{}{rest}", folder.display()))
+    let dir = std::fs::canonicalize(path).with_context(|| format!("cannot mount {path}"))?;
+    Ok(format!("{}{rest}", dir.display()))
 }
 
 #[cfg(test)]
@@ -80,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_from_here_becomes_a_whole_one() {
-        let here = std::env::current_dir().unwrap().display().to_string();
-        assert_eq!(absolute(".:/x:ro").unwrap(), format!("{here}:/x:ro"));
-        assert_eq!(absolute("./src").unwrap(), format!("{here}/src"));
-        for whole in ["data:/x", "/srv:/x", ".hidden:/x", ""] {
-            assert_eq!(absolute(whole).unwrap(), whole);
+    fn resolves_relative_mount_sources() {
+        let cwd = std::env::current_dir().unwrap().display().to_string();
+        assert_eq!(absolute_source(".:/x:ro").unwrap(), format!("{cwd}:/x:ro"));
+        assert_eq!(absolute_source("./src").unwrap(), format!("{cwd}/src"));
+        for source in ["data:/x", "/srv:/x", ".hidden:/x", ""] {
+            assert_eq!(absolute_source(source).unwrap(), source);
         }
-        assert!(absolute("./nowhere:/x").unwrap_err().to_string().contains("./nowhere"));
+        assert!(absolute_source("./nowhere:/x").unwrap_err().to_string().contains("./nowhere"));
     }
 }

@@ -10,108 +10,109 @@ use swarm_dockerfile::Ignore;
 use tar::{Builder, Header};
 use tokio::sync::mpsc;
 
-use super::{DOCKERFILE, INPUT};
+use super::{DOCKERFILE, STDIN_PATH};
 
 /// Bytes that are sent at once.
-const CHUNK: usize = 64 << 10;
+const BUFFER_SIZE: usize = 64 << 10;
 /// The attribute with what a program may do more than its user, and its most bytes.
-const CAPABILITY: &str = "security.capability";
-const MAX_CAPABILITY: usize = 64;
-const IGNORE: &str = ".dockerignore";
+const CAPABILITY_XATTR: &str = "security.capability";
+const MAX_CAPABILITY_LEN: usize = 64;
+const IGNORE_FILE: &str = ".dockerignore";
 /// The name of a Dockerfile that is not in the folder.
-const FOREIGN: &str = ".dockerfile.sent";
+const EXTERNAL_DOCKERFILE: &str = ".dockerfile.sent";
 
 /// A folder and its Dockerfile.
-pub struct Context {
+pub struct BuildContext {
     /// None if there is nothing but the Dockerfile.
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
     ignore: Ignore,
     /// The text of the Dockerfile, and its name in the archive.
     pub dockerfile: String,
     pub dockerfile_name: String,
 }
 
-impl Context {
+impl BuildContext {
     /// `typed` is a Dockerfile that is in no file.
-    pub fn open(folder: &Path, file: Option<&Path>, typed: Option<&str>) -> Result<Self> {
-        if folder == Path::new(INPUT) {
-            let dockerfile = typed.unwrap_or_default().to_owned();
-            let (ignore, dockerfile_name) = (Ignore::default(), FOREIGN.to_owned());
-            return Ok(Self { folder: None, ignore, dockerfile, dockerfile_name });
+    pub fn open(dir: &Path, file: Option<&Path>, inline: Option<&str>) -> Result<Self> {
+        if dir == Path::new(STDIN_PATH) {
+            let dockerfile = inline.unwrap_or_default().to_owned();
+            let (ignore, dockerfile_name) = (Ignore::default(), EXTERNAL_DOCKERFILE.to_owned());
+            return Ok(Self { dir: None, ignore, dockerfile, dockerfile_name });
         }
-        if !folder.is_dir() {
-            bail!("{} is no folder", folder.display());
+        if !dir.is_dir() {
+            bail!("{} is no folder", dir.display());
         }
-        let default = folder.join(DOCKERFILE);
+        let default = dir.join(DOCKERFILE);
         let file = file.unwrap_or(&default);
-        let dockerfile = match typed {
+        let dockerfile = match inline {
             Some(text) => text.to_owned(),
             None => fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?,
         };
-        let of_file = PathBuf::from(format!("{}{IGNORE}", file.display()));
-        let patterns = [of_file, folder.join(IGNORE)].into_iter().find(|path| path.exists());
+        let per_file = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
+        let patterns = [per_file, dir.join(IGNORE_FILE)].into_iter().find(|path| path.exists());
         let patterns = match patterns {
             Some(path) => fs::read_to_string(&path).with_context(|| path.display().to_string())?,
             None => String::new(),
         };
-        let ignore = Ignore::parse(&patterns).map_err(anyhow::Error::msg).context(IGNORE)?;
-        let folder = folder.canonicalize()?;
-        let real = if typed.is_none() { Some(file.canonicalize()?) } else { None };
-        let within = real.as_deref().and_then(|real| real.strip_prefix(&folder).ok());
-        let name = within.map(|path| path.display().to_string());
+        let ignore = Ignore::parse(&patterns).map_err(anyhow::Error::msg).context(IGNORE_FILE)?;
+        let dir = dir.canonicalize()?;
+        let real = if inline.is_none() { Some(file.canonicalize()?) } else { None };
+        let relative = real.as_deref().and_then(|real| real.strip_prefix(&dir).ok());
+        let name = relative.map(|path| path.display().to_string());
         let name = name.filter(|name| !ignore.ignores(name));
-        let dockerfile_name = name.unwrap_or_else(|| FOREIGN.to_owned());
-        Ok(Self { folder: Some(folder), ignore, dockerfile, dockerfile_name })
+        let dockerfile_name = name.unwrap_or_else(|| EXTERNAL_DOCKERFILE.to_owned());
+        Ok(Self { dir: Some(dir), ignore, dockerfile, dockerfile_name })
     }
 
     /// Sends the archive. Blocks while the node is slow.
-    pub fn pack(self, to: mpsc::Sender<io::Result<Bytes>>) -> Result<()> {
-        let mut archive = Builder::new(BufWriter::with_capacity(CHUNK, Sending(to.clone())));
+    pub fn pack(self, sender: mpsc::Sender<io::Result<Bytes>>) -> Result<()> {
+        let mut archive =
+            Builder::new(BufWriter::with_capacity(BUFFER_SIZE, ChannelWriter(sender.clone())));
         archive.follow_symlinks(false);
-        let filled = self.fill(&mut archive);
-        if filled.as_ref().is_err_and(|error| !is_refused(error)) {
+        let result = self.append_all(&mut archive);
+        if result.as_ref().is_err_and(|error| !is_broken_pipe(error)) {
             // The archive completes itself when it is dropped: the node would take a part for the whole.
-            let _ = to.blocking_send(Err(io::Error::other("the folder cannot be read")));
+            let _ = sender.blocking_send(Err(io::Error::other("the folder cannot be read")));
         }
-        match filled.and_then(|()| Ok(archive.into_inner()?.flush()?)) {
+        match result.and_then(|()| Ok(archive.into_inner()?.flush()?)) {
             // The node has refused the build, and says why.
-            Err(error) if is_refused(&error) => Ok(()),
-            packed => packed,
+            Err(error) if is_broken_pipe(&error) => Ok(()),
+            result => result,
         }
     }
 
-    fn fill(&self, archive: &mut Builder<impl Write>) -> Result<()> {
-        if let Some(folder) = &self.folder {
-            self.add_folder(archive, folder)?;
+    fn append_all(&self, archive: &mut Builder<impl Write>) -> Result<()> {
+        if let Some(dir) = &self.dir {
+            self.add_dir(archive, dir)?;
         }
-        if self.dockerfile_name == FOREIGN {
+        if self.dockerfile_name == EXTERNAL_DOCKERFILE {
             // The node takes it away, so that no image has it.
-            add(archive, FOREIGN, &self.dockerfile)?;
-            add(archive, IGNORE, &format!("{FOREIGN}\n{IGNORE}\n"))?;
+            add(archive, EXTERNAL_DOCKERFILE, &self.dockerfile)?;
+            add(archive, IGNORE_FILE, &format!("{EXTERNAL_DOCKERFILE}\n{IGNORE_FILE}\n"))?;
         }
         Ok(())
     }
 
-    fn add_folder(&self, archive: &mut Builder<impl Write>, root: &Path) -> Result<()> {
-        let mut waiting = vec![PathBuf::new()];
-        while let Some(folder) = waiting.pop() {
-            let mut entries = fs::read_dir(root.join(&folder))?.collect::<io::Result<Vec<_>>>()?;
+    fn add_dir(&self, archive: &mut Builder<impl Write>, root: &Path) -> Result<()> {
+        let mut pending = vec![PathBuf::new()];
+        while let Some(dir) = pending.pop() {
+            let mut entries = fs::read_dir(root.join(&dir))?.collect::<io::Result<Vec<_>>>()?;
             entries.sort_by_key(fs::DirEntry::file_name);
             for entry in entries {
-                let (path, kind) = (folder.join(entry.file_name()), entry.file_type()?);
+                let (path, kind) = (dir.join(entry.file_name()), entry.file_type()?);
                 let is_ignored = self.ignore.ignores(&path.to_string_lossy());
                 if kind.is_dir() {
                     // An exception may be further below.
-                    waiting.push(path.clone());
+                    pending.push(path.clone());
                 }
                 if is_ignored {
                     continue;
                 }
                 let source = entry.path();
-                let added = match kind.is_file() {
+                let result = match kind.is_file() {
                     true => File::open(&source).and_then(|mut file| {
                         if let Some(value) = capability(&file) {
-                            let name = format!("SCHILY.xattr.{CAPABILITY}");
+                            let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
                             archive.append_pax_extensions([(name.as_str(), value.as_slice())])?;
                         }
                         archive.append_file(&path, &mut file)
@@ -122,7 +123,7 @@ impl Context {
                     // Sockets and devices mean nothing elsewhere.
                     false => Ok(()),
                 };
-                added.with_context(|| format!("pack {}", source.display()))?;
+                result.with_context(|| format!("pack {}", source.display()))?;
             }
         }
         Ok(())
@@ -140,20 +141,20 @@ fn add(archive: &mut Builder<impl Write>, name: &str, text: &str) -> Result<()> 
 }
 
 fn capability(file: &File) -> Option<Vec<u8>> {
-    let mut value = vec![0; MAX_CAPABILITY];
-    let length = rustix::fs::fgetxattr(file, CAPABILITY, &mut value[..]).ok()?;
+    let mut value = vec![0; MAX_CAPABILITY_LEN];
+    let length = rustix::fs::fgetxattr(file, CAPABILITY_XATTR, &mut value[..]).ok()?;
     value.truncate(length);
     Some(value)
 }
 
-fn is_refused(error: &anyhow::Error) -> bool {
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
     let broken = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
     error.chain().any(|cause| cause.downcast_ref().is_some_and(broken))
 }
 
-struct Sending(mpsc::Sender<io::Result<Bytes>>);
+struct ChannelWriter(mpsc::Sender<io::Result<Bytes>>);
 
-impl Write for Sending {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
         sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -168,10 +169,10 @@ impl Write for Sending {
 mod tests {
     use super::*;
 
-    fn names(context: &Context) -> Vec<String> {
+    fn names(context: &BuildContext) -> Vec<String> {
         let mut archive = Builder::new(Vec::new());
         archive.follow_symlinks(false);
-        context.fill(&mut archive).unwrap();
+        context.append_all(&mut archive).unwrap();
         let bytes = archive.into_inner().unwrap();
         let mut archive = tar::Archive::new(&bytes[..]);
         let entries = archive.entries().unwrap();
@@ -179,39 +180,41 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ignored_is_not_sent() {
+    fn excludes_ignored_files() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = dir.path().join("app");
-        fs::create_dir_all(folder.join("big/kept")).unwrap();
+        let root = dir.path().join("app");
+        fs::create_dir_all(root.join("big/kept")).unwrap();
         for (name, text) in [
             (DOCKERFILE, "FROM a"),
-            (IGNORE, "big\n!big/kept\n*.log"),
+            (IGNORE_FILE, "big\n!big/kept\n*.log"),
             ("a.log", ""),
             ("big/x", ""),
             ("big/kept/y", ""),
         ] {
-            fs::write(folder.join(name), text).unwrap();
+            fs::write(root.join(name), text).unwrap();
         }
-        let own = Context::open(&folder, None, None).unwrap();
-        assert_eq!(own.dockerfile_name, DOCKERFILE);
-        assert_eq!(names(&own), [IGNORE, DOCKERFILE, "big/kept", "big/kept/y"]);
+        let default = BuildContext::open(&root, None, None).unwrap();
+        assert_eq!(default.dockerfile_name, DOCKERFILE);
+        assert_eq!(names(&default), [IGNORE_FILE, DOCKERFILE, "big/kept", "big/kept/y"]);
         fs::write(dir.path().join("other"), "FROM b").unwrap();
-        let other = Context::open(&folder, Some(&dir.path().join("other")), None).unwrap();
+        let other = BuildContext::open(&root, Some(&dir.path().join("other")), None).unwrap();
         assert_eq!((other.dockerfile.as_str(), names(&other).len()), ("FROM b", 6));
-        let typed = Context::open(&folder, Some(Path::new(INPUT)), Some("FROM c")).unwrap();
-        assert_eq!((typed.dockerfile.as_str(), names(&typed).len()), ("FROM c", 6));
-        let alone = Context::open(Path::new(INPUT), None, Some("FROM c")).unwrap();
-        assert_eq!(names(&alone), [FOREIGN, IGNORE]);
+        let inline =
+            BuildContext::open(&root, Some(Path::new(STDIN_PATH)), Some("FROM c")).unwrap();
+        assert_eq!((inline.dockerfile.as_str(), names(&inline).len()), ("FROM c", 6));
+        let dockerfile_only =
+            BuildContext::open(Path::new(STDIN_PATH), None, Some("FROM c")).unwrap();
+        assert_eq!(names(&dockerfile_only), [EXTERNAL_DOCKERFILE, IGNORE_FILE]);
     }
 
     #[test]
-    fn a_folder_that_cannot_be_read_is_not_sent_in_part() {
+    fn read_error_fails_upload() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(DOCKERFILE), "FROM a").unwrap();
-        let context = Context::open(dir.path(), None, None).unwrap();
+        let context = BuildContext::open(dir.path(), None, None).unwrap();
         drop(dir);
-        let (sender, mut sent) = mpsc::channel(8);
+        let (sender, mut receiver) = mpsc::channel(8);
         assert!(context.pack(sender).is_err());
-        assert!(sent.blocking_recv().unwrap().is_err());
+        assert!(receiver.blocking_recv().unwrap().is_err());
     }
 }

@@ -3,12 +3,12 @@
 
 use anyhow::{Result, bail};
 use serde::Deserialize;
-use swarm_api::constraint::architecture;
-use swarm_api::{JoinImagesRequest, ListNodesRequest, ListedImage, Node, NodeRole};
+use swarm_api::constraint::normalize_arch;
+use swarm_api::{CreateManifestListRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole};
 
 use super::BuildFlags;
-use crate::client::{Client, ask, local};
-use crate::engine::steps::Show;
+use crate::client::{Client, call, local_response};
+use crate::engine::json_progress::ProgressOutput;
 use crate::engine::{Engine, path};
 use crate::image::{copy, tag};
 use crate::output;
@@ -18,44 +18,44 @@ pub async fn build(
     flags: &BuildFlags,
     client: &Client,
     platforms: &[&str],
-    show: Show,
+    progress: ProgressOutput,
 ) -> Result<String> {
-    if flags.node.is_given() {
+    if flags.node.is_set() {
         bail!("--node and several platforms cannot be used together: each has its own node");
     }
-    let Some((name, others)) = flags.tag.split_first() else {
+    let Some((name, extra_tags)) = flags.tag.split_first() else {
         bail!("an image for several platforms needs a name: give it one with --tag");
     };
-    let (own, here) = (client.info().await?.node_id, Engine::of(client, None));
+    let (local_id, local_engine) = (client.info().await?.node_id, Engine::new(client, None));
     // A worker does not know the others.
-    let nodes = match ask!(client, list_nodes, ListNodesRequest::default()) {
-        Ok(answer) => answer.nodes,
+    let nodes = match call!(client, list_nodes, ListNodesRequest::default()) {
+        Ok(response) => response.nodes,
         Err(_) => Vec::new(),
     };
     let mut images = Vec::new();
     for platform in platforms {
-        let node = node_for(&nodes, platform, &own);
-        if show != Show::Nowhere {
-            let place = node.map_or("this node", Node::hostname);
-            output::line(format_args!("Building for {platform} on {place}"))?;
+        let node = node_for(&nodes, platform, &local_id);
+        if progress != ProgressOutput::Quiet {
+            let hostname = node.map_or("this node", Node::hostname);
+            output::line(format_args!("Building for {platform} on {hostname}"))?;
         }
-        let engine = Engine::of(client, node.map(|node| node.id.as_str()));
-        let image = flags.build_on(&engine, platform, &[], show).await?;
+        let engine = Engine::new(client, node.map(|node| node.id.as_str()));
+        let image = flags.build_on(&engine, platform, &[], progress).await?;
         if let Some(node) = node {
-            if !copy(&engine, &here, &image, false).await? {
+            if !copy(&engine, &local_engine, &image, false).await? {
                 bail!("the image for {platform} was removed before it could be fetched");
             }
-            let inspected = here.get(path(&["images", &image, "json"], &[])).await?;
+            let inspected = local_engine.get(path(&["images", &image, "json"], &[])).await?;
             check_platform(&serde_json::from_value(inspected)?, platform, node.hostname())?;
         }
-        images.push(ListedImage { image, ..ListedImage::default() });
+        images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
     }
-    let request = JoinImagesRequest { name: name.clone(), images, amend: false };
-    let joined = local(client.images().join_images(request).await)?;
-    for other in others {
-        tag(&here, name, other).await?;
+    let request = CreateManifestListRequest { name: name.clone(), images, amend: false };
+    let response = local_response(client.images().create_manifest_list(request).await)?;
+    for extra_tag in extra_tags {
+        tag(&local_engine, name, extra_tag).await?;
     }
-    Ok(joined.digest)
+    Ok(response.digest)
 }
 
 /// The platform in the response to `image inspect`.
@@ -76,24 +76,25 @@ fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<(
 }
 
 /// Returns whether `platform` (`OS/ARCHITECTURE[/VARIANT]`) has this OS and architecture.
-fn is_platform(platform: &str, os: &str, kind: &str) -> bool {
+fn is_platform(platform: &str, os: &str, arch: &str) -> bool {
     let mut parts = platform.split('/');
-    parts.next() == Some(os) && parts.next().map(architecture) == Some(architecture(kind))
+    parts.next() == Some(os) && parts.next().map(normalize_arch) == Some(normalize_arch(arch))
 }
 
 /// The node to build on if it is not the connected one. Managers are preferred, because that node receives the build's context
 /// and secrets, and determines the image.
-fn node_for<'n>(nodes: &'n [Node], platform: &str, own: &str) -> Option<&'n Node> {
-    let is_of_kind = |node: &&Node| {
-        let described = node.description.as_ref().and_then(|it| it.platform.as_ref());
-        described.is_some_and(|it| is_platform(platform, &it.os, &it.architecture))
+fn node_for<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
+    let is_match = |node: &&Node| {
+        let reported =
+            node.description.as_ref().and_then(|description| description.platform.as_ref());
+        reported.is_some_and(|actual| is_platform(platform, &actual.os, &actual.architecture))
     };
-    let found: Vec<&Node> =
-        nodes.iter().filter(|node| node.is_ready()).filter(is_of_kind).collect();
-    if found.iter().any(|node| node.id == own) {
+    let candidates: Vec<&Node> =
+        nodes.iter().filter(|node| node.is_ready()).filter(is_match).collect();
+    if candidates.iter().any(|node| node.id == local_id) {
         return None;
     }
-    found.into_iter().min_by_key(|node| node.role() != NodeRole::Manager)
+    candidates.into_iter().min_by_key(|node| node.role() != NodeRole::Manager)
 }
 
 #[cfg(test)]
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_cannot_return_an_image_for_another_platform() {
+    fn rejects_image_for_wrong_platform() {
         let image = ImagePlatform { os: "linux".into(), architecture: "arm64".into() };
         assert!(check_platform(&image, "linux/arm64/v8", "w1").is_ok());
         assert!(check_platform(&image, "linux/aarch64", "w1").is_ok());
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_built_on_a_node_of_its_kind_and_best_on_this_one() {
+    fn selects_matching_node_preferring_local() {
         let node = |id: &str, architecture: &str| {
             let platform = Platform { os: "linux".into(), architecture: architecture.into() };
             let state = NodeState::NodeReady.into();
@@ -126,10 +127,10 @@ mod tests {
             }
         };
         let nodes = [node("a", "x86_64"), node("b", "aarch64"), node("c", "x86_64")];
-        let chosen = |platform| node_for(&nodes, platform, "c").map(|node| node.id.as_str());
-        assert_eq!(chosen("linux/arm64/v8"), Some("b"));
+        let select = |platform| node_for(&nodes, platform, "c").map(|node| node.id.as_str());
+        assert_eq!(select("linux/arm64/v8"), Some("b"));
         assert_eq!(
-            (chosen("linux/amd64"), chosen("linux/riscv64"), chosen("x")),
+            (select("linux/amd64"), select("linux/riscv64"), select("x")),
             (None, None, None)
         );
     }

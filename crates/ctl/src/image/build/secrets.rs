@@ -7,12 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 
 /// Most bytes of all secrets: they come in the head of a request.
-const MAX: usize = 32 << 10;
+const MAX_TOTAL_SIZE: usize = 32 << 10;
 
 /// Reads `id=NAME,src=FILE`, `id=NAME,env=VARIABLE`, or a name that is both.
-pub fn read(texts: &[String]) -> Result<BTreeMap<String, String>> {
+pub fn read(args: &[String]) -> Result<BTreeMap<String, String>> {
     let (mut secrets, mut length) = (BTreeMap::new(), 0);
-    for text in texts {
+    for text in args {
         let (mut id, mut file, mut variable) = ("", None, None);
         for field in text.split(',') {
             match field.split_once('=') {
@@ -39,8 +39,8 @@ pub fn read(texts: &[String]) -> Result<BTreeMap<String, String>> {
         let value =
             value.with_context(|| format!("--secret '{text}': there is no such variable"))?;
         length += value.len();
-        if length > MAX {
-            bail!("secrets are longer than {MAX} bytes in all");
+        if length > MAX_TOTAL_SIZE {
+            bail!("secrets are longer than {MAX_TOTAL_SIZE} bytes in all");
         }
         secrets.insert(id.to_owned(), URL_SAFE.encode(value));
     }
@@ -52,17 +52,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_read_from_its_file() {
+    fn reads_secret_from_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("key");
         std::fs::write(&file, "k").unwrap();
         let text = format!("id=a,src={}", file.display());
         assert_eq!(read(&[text]).unwrap()["a"], URL_SAFE.encode("k"));
-        for (wrong, why) in
+        for (invalid, expected) in
             [("a", "want id"), ("src=x", "no id"), ("id=/no/file", "read the secret")]
         {
-            let error = read(&[wrong.to_owned()]).unwrap_err().to_string();
-            assert!(error.contains(why), "{error}");
+            let error = read(&[invalid.to_owned()]).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -2,35 +2,39 @@
 
 use swarm_api::{JobStatus, RestartCondition, RestartPolicy, RunState};
 
-use super::{Course, Facts, Step, Verdict, by_slot, slot};
+use super::{Observation, Progress, ProgressState, Status, by_slot, slot_status};
 
-impl Course {
+impl ProgressState {
     /// The progress of the newest run.
-    pub(super) fn job(&mut self, facts: &Facts<'_>, status: &JobStatus) -> Step {
-        let slots = by_slot(facts.tasks);
-        let run = status.runs.last().cloned().unwrap_or_default();
-        let verdict = match run.state() {
+    pub(super) fn job_progress(
+        &mut self,
+        observed: &Observation<'_>,
+        job_status: &JobStatus,
+    ) -> Progress {
+        let slots = by_slot(observed.tasks);
+        let run = job_status.runs.last().cloned().unwrap_or_default();
+        let status = match run.state() {
             // It never ran, and its schedule was removed.
-            _ if status.runs.is_empty() => Verdict::Done,
-            RunState::Complete => Verdict::Done,
-            RunState::Failed => Verdict::Failed(format!("job failed: {}", run.message)),
-            RunState::Replaced => Verdict::Failed(format!("job ended early: {}", run.message)),
+            _ if job_status.runs.is_empty() => Status::Done,
+            RunState::Complete => Status::Done,
+            RunState::Failed => Status::Failed(format!("job failed: {}", run.message)),
+            RunState::Replaced => Status::Failed(format!("job ended early: {}", run.message)),
             RunState::Active => {
                 // The manager reports when no attempts are left, so there is no limit here.
-                let endless = RestartPolicy {
+                let unlimited = RestartPolicy {
                     condition: RestartCondition::OnFailure.into(),
                     ..Default::default()
                 };
-                self.gave_up(&slots, &endless).unwrap_or_default()
+                self.check_slots(&slots, &unlimited).unwrap_or_default()
             }
         };
-        Step {
-            overall: (facts.counts.completed, facts.counts.to_complete),
+        Progress {
+            overall: (observed.counts.completed, observed.counts.total_completions),
             rolling_back: false,
             is_job: true,
-            slots: slots.iter().map(|((n, node), tasks)| slot(*n, node, tasks)).collect(),
-            news: self.failures(facts.tasks),
-            verdict,
+            slots: slots.iter().map(|((n, node), tasks)| slot_status(*n, node, tasks)).collect(),
+            messages: self.new_failures(observed.tasks),
+            status,
         }
     }
 }

@@ -14,7 +14,8 @@ pub fn parse(text: &str) -> Result<Rule> {
     }
     let mut rule = Autoscale { min: 1, ..Autoscale::default() };
     for part in text.split(',') {
-        let (key, value) = part.split_once('=').with_context(|| format!("\"{part}\": {WANT}"))?;
+        let (key, value) =
+            part.split_once('=').with_context(|| format!("\"{part}\": {EXPECTED_FORMAT}"))?;
         let number = || value.parse().with_context(|| format!("{key}: \"{value}\" is no number"));
         match key {
             "min" => rule.min = number()?,
@@ -28,36 +29,36 @@ pub fn parse(text: &str) -> Result<Rule> {
                 let cooldown = swarm_api::duration::parse(value)?;
                 rule.cooldown = Some(swarm_api::time::to_proto(cooldown));
             }
-            _ => bail!("unknown key \"{key}\": {WANT}"),
+            _ => bail!("unknown key \"{key}\": {EXPECTED_FORMAT}"),
         }
     }
     if rule.max == 0 || rule.cpu_percent == 0 {
-        bail!("max and cpu are needed: {WANT}");
+        bail!("max and cpu are needed: {EXPECTED_FORMAT}");
     }
     Ok(Rule(Some(rule)))
 }
 
-const WANT: &str = "want min=2,max=10,cpu=70%[,cooldown=1m], or off";
+const EXPECTED_FORMAT: &str = "want min=2,max=10,cpu=70%[,cooldown=1m], or off";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_has_bounds_and_a_load() {
+    fn parses_autoscale_rule() {
         let rule = parse("min=2,max=10,cpu=70%,cooldown=30s").unwrap().0.unwrap();
         assert_eq!((rule.min, rule.max, rule.cpu_percent), (2, 10, 70));
         assert_eq!(rule.cooldown.unwrap().seconds, 30);
         assert_eq!(parse("off").unwrap(), Rule(None));
-        for (bad, part) in [
+        for (input, expected) in [
             ("max=3", "max and cpu are needed"),
             ("max=3,cpu=70", "want 70%, not \"70\""),
             ("max=many,cpu=1%", "\"many\" is no number"),
             ("max=3,cpu=1%,memory=1%", "unknown key \"memory\""),
             ("3", "want min=2"),
         ] {
-            let error = format!("{:#}", parse(bad).unwrap_err());
-            assert!(error.contains(part), "{bad}: {error}");
+            let error = format!("{:#}", parse(input).unwrap_err());
+            assert!(error.contains(expected), "{input}: {error}");
         }
     }
 }

@@ -89,13 +89,13 @@ pub struct ContainerFlags {
 impl ContainerFlags {
     /// Writes the given flags into `container`.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
-        let texts = [
+        let string_fields = [
             (&self.workdir, &mut container.dir),
             (&self.user, &mut container.user),
             (&self.hostname, &mut container.hostname),
             (&self.stop_signal, &mut container.stop_signal),
         ];
-        for (flag, field) in texts {
+        for (flag, field) in string_fields {
             if let Some(value) = flag {
                 field.clone_from(value);
             }
@@ -104,7 +104,7 @@ impl ContainerFlags {
             container.command = match command.as_str() {
                 RESET => Vec::new(),
                 command if command.trim().is_empty() => vec![String::new()],
-                command => crate::service::words("--entrypoint", command)?,
+                command => crate::service::split_command("--entrypoint", command)?,
             };
         }
         container.init = self.init.or(container.init);
@@ -120,12 +120,12 @@ impl ContainerFlags {
         if let Some(grace) = self.stop_grace_period {
             container.stop_grace_period = Some(swarm_api::time::to_proto(grace));
         }
-        self.host_access(container)?;
-        self.capabilities(container);
-        self.privileges(container)
+        self.apply_host_access(container)?;
+        self.apply_capabilities(container);
+        self.apply_privileges(container)
     }
 
-    fn privileges(&self, container: &mut ContainerSpec) -> Result<()> {
+    fn apply_privileges(&self, container: &mut ContainerSpec) -> Result<()> {
         let mut privileges = container.privileges.take().unwrap_or_default();
         for option in &self.security_opt {
             privileges.set(option, input::read_text)?;
@@ -134,10 +134,10 @@ impl ContainerFlags {
         Ok(())
     }
 
-    fn host_access(&self, container: &mut ContainerSpec) -> Result<()> {
+    fn apply_host_access(&self, container: &mut ContainerSpec) -> Result<()> {
         let added = self.device.iter().filter(|text| *text != NO_DEVICE);
         let added: Vec<Device> =
-            added.map(|text| host_access::device(text)).collect::<Result<_, _>>()?;
+            added.map(|text| host_access::parse_device(text)).collect::<Result<_, _>>()?;
         container.edit_host_access(|access| {
             access.privileged = self.privileged.unwrap_or(access.privileged);
             access.pid = self.pid.as_ref().map_or(access.pid, |mode| mode == "host");
@@ -147,7 +147,7 @@ impl ContainerFlags {
             }
             access
                 .devices
-                .retain(|old| added.iter().all(|new| !host_access::is_same_place(old, new)));
+                .retain(|old| added.iter().all(|new| !host_access::has_same_target(old, new)));
             access.devices.extend(added);
         });
         Ok(())
@@ -155,11 +155,11 @@ impl ContainerFlags {
 
     /// Changes the capabilities. Dropping one that was added before only removes it from the added ones, and the other way
     /// round. One that is given both ways is added.
-    fn capabilities(&self, container: &mut ContainerSpec) {
+    fn apply_capabilities(&self, container: &mut ContainerSpec) {
         let mut add: BTreeSet<String> = container.cap_add.drain(..).collect();
         let mut drop: BTreeSet<String> = container.cap_drop.drain(..).collect();
-        let mut to_add = normal(&self.cap_add);
-        let mut to_drop = normal(&self.cap_drop);
+        let mut to_add = normalize_capabilities(&self.cap_add);
+        let mut to_drop = normalize_capabilities(&self.cap_drop);
         if to_add.remove(RESET) {
             add.clear();
         }
@@ -182,7 +182,7 @@ impl ContainerFlags {
 }
 
 /// Normalises names: `net_admin` is `CAP_NET_ADMIN`.
-fn normal(names: &[String]) -> BTreeSet<String> {
+fn normalize_capabilities(names: &[String]) -> BTreeSet<String> {
     names
         .iter()
         .map(|name| name.trim().to_uppercase())

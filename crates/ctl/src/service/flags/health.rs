@@ -7,7 +7,7 @@ use clap::Args;
 use swarm_api::{ContainerSpec, HealthConfig};
 
 /// Shortest allowed time.
-const SHORTEST: Duration = Duration::from_millis(1);
+const MIN_DURATION: Duration = Duration::from_millis(1);
 
 /// Flags of both commands.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -36,36 +36,36 @@ pub struct HealthFlags {
 }
 
 impl HealthFlags {
-    fn any(&self) -> bool {
-        self.health_cmd.is_some() || self.health_retries.is_some() || !self.times().is_empty()
+    fn has_options(&self) -> bool {
+        self.health_cmd.is_some() || self.health_retries.is_some() || !self.durations().is_empty()
     }
 
-    fn times(&self) -> Vec<(&'static str, Duration)> {
+    fn durations(&self) -> Vec<(&'static str, Duration)> {
         let all = [
             ("--health-interval", self.health_interval),
             ("--health-timeout", self.health_timeout),
             ("--health-start-period", self.health_start_period),
             ("--health-start-interval", self.health_start_interval),
         ];
-        all.into_iter().filter_map(|(name, time)| time.map(|t| (name, t))).collect()
+        all.into_iter().filter_map(|(name, duration)| duration.map(|t| (name, t))).collect()
     }
 
     /// Writes the given flags into `container`.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
         if self.no_healthcheck == Some(true) {
-            if self.any() {
+            if self.has_options() {
                 bail!("--no-healthcheck conflicts with --health-* options");
             }
             let test = vec!["NONE".to_owned()];
             container.healthcheck = Some(HealthConfig { test, ..HealthConfig::default() });
             return Ok(());
         }
-        if !self.any() {
+        if !self.has_options() {
             return Ok(());
         }
-        for (name, time) in self.times() {
+        for (name, duration) in self.durations() {
             // Zero stands for the image's value.
-            if time < SHORTEST && !time.is_zero() {
+            if duration < MIN_DURATION && !duration.is_zero() {
                 bail!("{name} cannot be less than 1ms");
             }
         }
@@ -81,8 +81,8 @@ impl HealthFlags {
             };
         }
         let set = |flag: Option<Duration>, field: &mut Option<prost_types::Duration>| {
-            if let Some(time) = flag {
-                *field = Some(swarm_api::time::to_proto(time));
+            if let Some(duration) = flag {
+                *field = Some(swarm_api::time::to_proto(duration));
             }
         };
         set(self.health_interval, &mut health.interval);

@@ -39,7 +39,7 @@ impl JobFlags {
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         match (self.max_concurrent, &mut spec.mode) {
             (None, _) => {}
-            (Some(most), Some(service_spec::Mode::ReplicatedJob(job))) => job.max_concurrent = most,
+            (Some(max), Some(service_spec::Mode::ReplicatedJob(job))) => job.max_concurrent = max,
             (Some(_), _) => bail!("max-concurrent can only be used with replicated-job mode"),
         }
         match &self.schedule {
@@ -47,13 +47,14 @@ impl JobFlags {
             Some(cron) => spec.schedule.get_or_insert_default().cron.clone_from(cron),
             None => {}
         }
-        self.apply_details(spec.schedule.as_mut())
+        self.apply_schedule_options(spec.schedule.as_mut())
     }
 
-    fn apply_details(&self, schedule: Option<&mut Schedule>) -> Result<()> {
-        let given = self.timezone.is_some() || self.concurrency.is_some() || self.history.is_some();
+    fn apply_schedule_options(&self, schedule: Option<&mut Schedule>) -> Result<()> {
+        let has_options =
+            self.timezone.is_some() || self.concurrency.is_some() || self.history.is_some();
         let Some(schedule) = schedule else {
-            if given {
+            if has_options {
                 bail!("--timezone, --concurrency and --history need --schedule");
             }
             return Ok(());
@@ -69,7 +70,7 @@ impl JobFlags {
             }
             .into();
         }
-        schedule.history = self.history.unwrap_or(schedule.history);
+        schedule.history_limit = self.history.unwrap_or(schedule.history_limit);
         Ok(())
     }
 }

@@ -11,46 +11,46 @@ use swarm_api::{
 use crate::input;
 
 /// Parses `KEY=VALUE`. A key alone takes its value from `own`, the caller's environment, or is left out.
-pub fn environment(flags: &[String], own: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
-    let mut all = Vec::new();
+pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
+    let mut entries = Vec::new();
     for flag in flags {
         match flag.split_once('=') {
             Some(("", _)) => bail!("invalid environment variable: {flag}"),
-            Some(_) => all.push(flag.clone()),
+            Some(_) => entries.push(flag.clone()),
             None if flag.is_empty() => bail!("invalid environment variable: it has no name"),
-            None => all.extend(own(flag).map(|value| format!("{flag}={value}"))),
+            None => entries.extend(lookup(flag).map(|value| format!("{flag}={value}"))),
         }
     }
-    Ok(all)
+    Ok(entries)
 }
 
 /// Variables of an `--env-file`.
-pub fn environment_file(path: &str) -> Result<Vec<String>> {
+pub fn read_env_file(path: &str) -> Result<Vec<String>> {
     let text = String::from_utf8(input::read_file(path)?);
     let text = text.map_err(|_| anyhow!("cannot read {path}: it is not UTF-8 text"))?;
     let file = swarm_compose::env_file::parse(&text, |name| std::env::var(name).ok())
         .with_context(|| path.to_owned())?;
-    for remark in file.remarks {
-        crate::output::note(format_args!("{path}: {remark}"));
+    for warning in file.warnings {
+        crate::output::diagnostic(format_args!("{path}: {warning}"));
     }
     Ok(file.variables.into_iter().map(|(name, value)| format!("{name}={value}")).collect())
 }
 
-fn variable(entry: &str) -> &str {
+fn env_name(entry: &str) -> &str {
     entry.split('=').next().unwrap_or(entry)
 }
 
 /// Adds variables; one that exists is replaced where it stands.
-pub fn add_environment(env: &mut Vec<String>, added: Vec<String>) {
-    let mut places: HashMap<String, usize> = HashMap::new();
-    for (place, entry) in env.iter().enumerate() {
-        places.entry(variable(entry).to_owned()).or_insert(place);
+pub fn add_env(env: &mut Vec<String>, added: Vec<String>) {
+    let mut positions: HashMap<String, usize> = HashMap::new();
+    for (index, entry) in env.iter().enumerate() {
+        positions.entry(env_name(entry).to_owned()).or_insert(index);
     }
     for new in added {
-        match places.get(variable(&new)) {
-            Some(place) => env[*place] = new,
+        match positions.get(env_name(&new)) {
+            Some(index) => env[*index] = new,
             None => {
-                places.insert(variable(&new).to_owned(), env.len());
+                positions.insert(env_name(&new).to_owned(), env.len());
                 env.push(new);
             }
         }
@@ -58,12 +58,12 @@ pub fn add_environment(env: &mut Vec<String>, added: Vec<String>) {
 }
 
 /// Removes variables by name.
-pub fn remove_environment(env: &mut Vec<String>, removed: &[String]) {
-    env.retain(|entry| !removed.iter().any(|name| name == variable(entry)));
+pub fn remove_env(env: &mut Vec<String>, removed: &[String]) {
+    env.retain(|entry| !removed.iter().any(|name| name == env_name(entry)));
 }
 
 /// Adds values that are not there yet and removes others.
-pub fn change<T: PartialEq + Clone>(list: &mut Vec<T>, added: &[T], removed: &[T]) {
+pub fn update_list<T: PartialEq + Clone>(list: &mut Vec<T>, added: &[T], removed: &[T]) {
     list.retain(|item| !removed.contains(item));
     for item in added {
         if !list.contains(item) {
@@ -73,7 +73,7 @@ pub fn change<T: PartialEq + Clone>(list: &mut Vec<T>, added: &[T], removed: &[T
 }
 
 /// Adds `KEY=VALUE`s to a map and removes keys from it.
-pub fn change_map(
+pub fn update_map(
     map: &mut BTreeMap<String, String>,
     added: &[String],
     removed: &[String],
@@ -84,7 +84,7 @@ pub fn change_map(
 }
 
 /// `host:ip` as the line `ip host`.
-pub fn host(flag: &str) -> Result<String> {
+pub fn parse_host(flag: &str) -> Result<String> {
     match flag.split_once(':') {
         Some((host, ip)) if !host.is_empty() && swarm_api::hosts::is_address(ip) => {
             Ok(format!("{ip} {host}"))
@@ -105,7 +105,7 @@ pub fn remove_hosts(hosts: &mut Vec<String>, removed: &[String]) {
 }
 
 /// `name=soft[:hard]`
-pub fn ulimit(flag: &str) -> Result<Ulimit> {
+pub fn parse_ulimit(flag: &str) -> Result<Ulimit> {
     let parsed = flag.split_once('=').and_then(|(name, limits)| {
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
         let (soft, hard) = (soft.parse().ok()?, hard.parse().ok()?);
@@ -121,16 +121,16 @@ pub fn ulimit(flag: &str) -> Result<Ulimit> {
 }
 
 /// Adds limits; one of the same name is replaced.
-pub fn change_ulimits(list: &mut Vec<Ulimit>, added: Vec<Ulimit>, removed: &[String]) {
+pub fn update_ulimits(list: &mut Vec<Ulimit>, added: Vec<Ulimit>, removed: &[String]) {
     list.retain(|u| !removed.contains(&u.name) && !added.iter().any(|new| new.name == u.name));
     list.extend(added);
     list.sort_by(|a, b| a.name.cmp(&b.name));
 }
 
 /// `spread=node.labels.X`
-pub fn preference(flag: &str) -> Result<PlacementPreference> {
+pub fn parse_preference(flag: &str) -> Result<PlacementPreference> {
     match flag.split_once('=') {
-        Some(("spread", label)) if constraint::is_spread(label) => {
+        Some(("spread", label)) if constraint::is_spread_descriptor(label) => {
             Ok(PlacementPreference { spread: label.to_owned() })
         }
         Some((other, _)) if other != "spread" => {
@@ -141,28 +141,28 @@ pub fn preference(flag: &str) -> Result<PlacementPreference> {
 }
 
 /// All ports of `--publish` flags.
-pub fn ports(flags: &[String]) -> Result<Vec<PortConfig>> {
-    let mut all = Vec::new();
+pub fn parse_ports(flags: &[String]) -> Result<Vec<PortConfig>> {
+    let mut configs = Vec::new();
     for flag in flags {
-        all.extend(swarm_api::port::parse(flag)?);
+        configs.extend(swarm_api::port::parse(flag)?);
     }
-    Ok(all)
+    Ok(configs)
 }
 
 /// Removes ports by target port and protocol (`80` or `53/udp`), adds others.
-pub fn change_ports(
+pub fn update_ports(
     list: &mut Vec<PortConfig>,
     added: &[String],
     removed: &[String],
 ) -> Result<()> {
-    let removed = ports(removed)?;
+    let removed = parse_ports(removed)?;
     list.retain(|p| !removed.iter().any(|r| r.target == p.target && r.protocol == p.protocol));
-    change(list, &ports(added)?, &[]);
+    update_list(list, &parse_ports(added)?, &[]);
     Ok(())
 }
 
 /// Parses `NAME` or `name=…,alias=…`. Options that Docker accepts and ignores are refused.
-pub fn network(flag: &str) -> Result<NetworkAttachmentConfig> {
+pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
     let mut network = NetworkAttachmentConfig::default();
     if !flag.contains('=') {
         network.target = flag.to_owned();
@@ -194,7 +194,7 @@ struct Reference {
 }
 
 /// `NAME` or `source=,target=,uid=,gid=,mode=`.
-fn reference(kind: &str, flag: &str) -> Result<Reference> {
+fn parse_reference(kind: &str, flag: &str) -> Result<Reference> {
     let mut source = String::new();
     let mut file = FileTarget { mode: defaults::FILE_MODE, ..FileTarget::default() };
     if !flag.contains('=') {
@@ -207,7 +207,7 @@ fn reference(kind: &str, flag: &str) -> Result<Reference> {
                 "target" => file.name = value.to_owned(),
                 "uid" => file.uid = value.to_owned(),
                 "gid" => file.gid = value.to_owned(),
-                "mode" => file.mode = mode(value)?,
+                "mode" => file.mode = parse_mode(value)?,
                 _ => bail!("invalid field \"{key}\" in --{kind} {flag}"),
             }
         }
@@ -228,7 +228,7 @@ fn reference(kind: &str, flag: &str) -> Result<Reference> {
 }
 
 /// A file mode: octal with a leading 0, else decimal.
-fn mode(text: &str) -> Result<u32> {
+fn parse_mode(text: &str) -> Result<u32> {
     let parsed = match text.strip_prefix("0o").or_else(|| text.strip_prefix('0')) {
         Some("") => Ok(0),
         Some(octal) => u32::from_str_radix(octal, 8),
@@ -238,19 +238,19 @@ fn mode(text: &str) -> Result<u32> {
 }
 
 /// A value of `--secret`.
-pub fn secret(flag: &str) -> Result<SecretReference> {
-    let Reference { source, file } = reference("secret", flag)?;
+pub fn parse_secret(flag: &str) -> Result<SecretReference> {
+    let Reference { source, file } = parse_reference("secret", flag)?;
     Ok(SecretReference { secret_name: source, file: Some(file), ..SecretReference::default() })
 }
 
 /// A value of `--config`.
-pub fn config(flag: &str) -> Result<ConfigReference> {
-    let Reference { source, file } = reference("config", flag)?;
+pub fn parse_config(flag: &str) -> Result<ConfigReference> {
+    let Reference { source, file } = parse_reference("config", flag)?;
     Ok(ConfigReference { config_name: source, file: Some(file), ..ConfigReference::default() })
 }
 
 /// Refuses two files with the same path.
-pub fn unique_targets<'a>(
+pub fn ensure_unique_targets<'a>(
     kind: &str,
     targets: impl Iterator<Item = (&'a str, Option<&'a FileTarget>)>,
 ) -> Result<()> {
@@ -264,6 +264,6 @@ pub fn unique_targets<'a>(
 }
 
 /// Parses each flag with `parse`.
-pub fn each<T>(flags: &[String], parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
+pub fn parse_all<T>(flags: &[String], parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
     flags.iter().map(|flag| parse(flag)).collect()
 }

@@ -53,10 +53,10 @@ pub struct RestartFlags {
 impl RestartFlags {
     /// Writes the given flags into `task`.
     pub fn apply(&self, task: &mut TaskSpec) {
-        let none = self.restart_condition.is_none()
+        let unset = self.restart_condition.is_none()
             && self.restart_delay.or(self.restart_window).is_none()
             && self.restart_max_attempts.is_none();
-        if none {
+        if unset {
             return;
         }
         let policy: &mut RestartPolicy = task.restart.get_or_insert_default();
@@ -94,7 +94,7 @@ pub struct RolloutFlags {
     #[arg(long, value_enum, value_name = "ACTION")]
     update_failure_action: Option<Action>,
     /// Part of the tasks that may fail, 0 to 1 (0)
-    #[arg(long, value_name = "RATIO", value_parser = ratio)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     update_max_failure_ratio: Option<f32>,
     /// Whether the old task stops first or the new one starts first (stop-first)
     #[arg(long, value_enum, value_name = "ORDER")]
@@ -104,7 +104,7 @@ pub struct RolloutFlags {
 impl RolloutFlags {
     /// Writes the given flags into `config`.
     pub fn apply(&self, config: &mut Option<UpdateConfig>) {
-        let change = Change {
+        let patch = UpdateConfigPatch {
             parallelism: self.update_parallelism,
             delay: self.update_delay,
             monitor: self.update_monitor,
@@ -116,7 +116,7 @@ impl RolloutFlags {
             ratio: self.update_max_failure_ratio,
             order: self.update_order,
         };
-        change.apply(config);
+        patch.apply(config);
     }
 }
 
@@ -136,7 +136,7 @@ pub struct RollbackPolicyFlags {
     #[arg(long, value_enum, value_name = "ACTION")]
     rollback_failure_action: Option<RollbackAction>,
     /// Part of the tasks that may fail, 0 to 1 (0)
-    #[arg(long, value_name = "RATIO", value_parser = ratio)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     rollback_max_failure_ratio: Option<f32>,
     /// Whether the old task stops first or the new one starts first (stop-first)
     #[arg(long, value_enum, value_name = "ORDER")]
@@ -146,7 +146,7 @@ pub struct RollbackPolicyFlags {
 impl RollbackPolicyFlags {
     /// Writes the given flags into `config`.
     pub fn apply(&self, config: &mut Option<UpdateConfig>) {
-        let change = Change {
+        let patch = UpdateConfigPatch {
             parallelism: self.rollback_parallelism,
             delay: self.rollback_delay,
             monitor: self.rollback_monitor,
@@ -157,11 +157,11 @@ impl RollbackPolicyFlags {
             ratio: self.rollback_max_failure_ratio,
             order: self.rollback_order,
         };
-        change.apply(config);
+        patch.apply(config);
     }
 }
 
-struct Change {
+struct UpdateConfigPatch {
     parallelism: Option<u64>,
     delay: Option<Duration>,
     monitor: Option<Duration>,
@@ -170,14 +170,14 @@ struct Change {
     order: Option<Order>,
 }
 
-impl Change {
+impl UpdateConfigPatch {
     fn apply(self, config: &mut Option<UpdateConfig>) {
-        let none = self.parallelism.is_none()
+        let unset = self.parallelism.is_none()
             && self.delay.or(self.monitor).is_none()
             && self.action.is_none()
             && self.ratio.is_none()
             && self.order.is_none();
-        if none {
+        if unset {
             return;
         }
         // The default is one at a time; zero would mean all at once.
@@ -204,7 +204,7 @@ impl Change {
     }
 }
 
-fn ratio(text: &str) -> std::result::Result<f32, String> {
+fn parse_ratio(text: &str) -> std::result::Result<f32, String> {
     match text.parse() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
         _ => Err("want a number from 0 to 1".into()),

@@ -35,9 +35,10 @@ impl ResourceFlags {
             limits.pids = self.limit_pids.unwrap_or(limits.pids);
         }
         if self.reserve_cpu.or(self.reserve_memory).is_some() {
-            let kept = task.resources.get_or_insert_default().reservations.get_or_insert_default();
-            kept.nano_cpus = self.reserve_cpu.unwrap_or(kept.nano_cpus);
-            kept.memory_bytes = self.reserve_memory.unwrap_or(kept.memory_bytes);
+            let reservations =
+                task.resources.get_or_insert_default().reservations.get_or_insert_default();
+            reservations.nano_cpus = self.reserve_cpu.unwrap_or(reservations.nano_cpus);
+            reservations.memory_bytes = self.reserve_memory.unwrap_or(reservations.memory_bytes);
         }
     }
 }

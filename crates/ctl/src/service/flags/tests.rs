@@ -20,48 +20,48 @@ struct Update {
 }
 
 fn parse(line: &str) -> Result<ServiceSpec, String> {
-    let words = ["create".to_owned()].into_iter().chain(shlex::split(line).unwrap());
-    let parsed = Create::try_parse_from(words).map_err(|e| e.to_string())?;
+    let args = ["create".to_owned()].into_iter().chain(shlex::split(line).unwrap());
+    let parsed = Create::try_parse_from(args).map_err(|e| e.to_string())?;
     parsed.flags.spec().map_err(|e| format!("{e:#}"))
 }
 
 /// The spec of a command line, as JSON.
 fn create(line: &str) -> Value {
-    swarm_docker_json::spec::service(&parse(line).unwrap())
+    swarm_docker_types::spec::service(&parse(line).unwrap())
 }
 
 /// The spec of `first` after an update with `line`.
-fn update(first: &str, line: &str) -> Value {
-    swarm_docker_json::spec::service(&updated(first, line).unwrap())
+fn update(create_args: &str, line: &str) -> Value {
+    swarm_docker_types::spec::service(&try_update(create_args, line).unwrap())
 }
 
-fn updated(first: &str, line: &str) -> Result<ServiceSpec, String> {
-    let words = ["update".to_owned()].into_iter().chain(shlex::split(line).unwrap());
-    let flags = Update::try_parse_from(words).map_err(|e| e.to_string())?.flags;
-    let mut spec = parse(first)?;
+fn try_update(create_args: &str, line: &str) -> Result<ServiceSpec, String> {
+    let args = ["update".to_owned()].into_iter().chain(shlex::split(line).unwrap());
+    let flags = Update::try_parse_from(args).map_err(|e| e.to_string())?.flags;
+    let mut spec = parse(create_args)?;
     flags.apply(&mut spec).map_err(|e| format!("{e:#}"))?;
     Ok(spec)
 }
 
 /// Every given pointer has the expected value.
-fn expect(spec: &Value, expected: &[(&str, Value)]) {
+fn assert_fields(spec: &Value, expected: &[(&str, Value)]) {
     for (pointer, value) in expected {
-        let short =
+        let expanded =
             pointer.replace("/C/", "/TaskTemplate/ContainerSpec/").replace("/T/", "/TaskTemplate/");
-        let found = spec.pointer(&short).cloned().unwrap_or(Value::Null);
-        assert_eq!(&found, value, "{pointer} in {spec:#}");
+        let actual = spec.pointer(&expanded).cloned().unwrap_or(Value::Null);
+        assert_eq!(&actual, value, "{pointer} in {spec:#}");
     }
 }
 
 #[test]
-fn flags_about_the_process_reach_the_container() {
+fn process_flags_set_container_spec() {
     let spec = create(
         "--name web -e A=1 --env B=x=y -w /srv -u 1000:1000 --hostname h \
          --entrypoint 'sh -c \"a b\"' --init --read-only --stop-signal SIGINT \
          --stop-grace-period 1m30s --cap-add net_admin --cap-drop CAP_CHOWN --oom-score-adj -500 \
          --group 7 --container-label k=v -l s=t nginx:1 -g --name x",
     );
-    expect(
+    assert_fields(
         &spec,
         &[
             ("/Name", json!("web")),
@@ -87,7 +87,7 @@ fn flags_about_the_process_reach_the_container() {
 }
 
 #[test]
-fn flags_about_surroundings_reach_the_container() {
+fn mount_dns_and_health_flags_set_container_spec() {
     let spec = create(
         "--mount type=bind,source=/a,target=/b,readonly --mount source=data,target=/data \
          --secret pw --secret source=s,target=t,uid=1,gid=2,mode=0440 --config conf \
@@ -95,7 +95,7 @@ fn flags_about_surroundings_reach_the_container() {
          --sysctl net.core.somaxconn=1 --ulimit nofile=10:20 --health-cmd 'true' \
          --health-interval 5s --health-retries 2 nginx",
     );
-    expect(
+    assert_fields(
         &spec,
         &[
             (
@@ -123,7 +123,7 @@ fn flags_about_surroundings_reach_the_container() {
 }
 
 #[test]
-fn flags_about_tasks_reach_the_task_and_the_service() {
+fn task_and_service_flags_set_spec() {
     let spec = create(
         "--replicas 3 --replicas-max-per-node 2 --limit-cpu 0.5 --limit-memory 64m --limit-pids 9 \
          --reserve-cpu 1 --reserve-memory 32m --generic-resource gpu=2 \
@@ -137,7 +137,7 @@ fn flags_about_tasks_reach_the_task_and_the_service() {
          --endpoint-mode vip --log-driver json-file --log-opt max-size=1m nginx",
     );
     let second = 1_000_000_000u64;
-    expect(
+    assert_fields(
         &spec,
         &[
             ("/Mode", json!({"Replicated": {"Replicas": 3}})),
@@ -172,7 +172,7 @@ fn flags_about_tasks_reach_the_task_and_the_service() {
 }
 
 #[test]
-fn what_is_not_given_stays_open() {
+fn unspecified_options_remain_unset() {
     let spec = parse("--name web nginx").unwrap();
     assert_eq!((spec.update, spec.rollback, spec.endpoint), (None, None, None));
     let task = spec.task.unwrap();
@@ -183,7 +183,7 @@ fn what_is_not_given_stays_open() {
 }
 
 #[test]
-fn wrong_values_are_refused_with_their_names() {
+fn rejects_invalid_values() {
     let cases = [
         ("--isolation x nginx", "--isolation is not supported"),
         ("--max-concurrent 2 nginx", "max-concurrent can only be used with replicated-job mode"),
@@ -221,19 +221,19 @@ fn wrong_values_are_refused_with_their_names() {
 }
 
 #[test]
-fn lists_are_added_to_and_removed_from() {
-    let first = "--name web -e A=1 -e B=2 -l x=1 --mount source=a,target=/a --secret pw -p 80:80 \
+fn update_adds_and_removes_list_entries() {
+    let create_args = "--name web -e A=1 -e B=2 -l x=1 --mount source=a,target=/a --secret pw -p 80:80 \
                  --constraint node.role==worker --host db:1.1.1.1 --dns 1.1.1.1 --ulimit nofile=1 \
                  --sysctl a=1 --group g nginx";
     let spec = update(
-        first,
+        create_args,
         "--env-add B=3 --env-add C=4 --env-rm A --label-add y=2 --label-rm x --mount-rm /a \
          --mount-add source=b,target=/b --secret-rm pw --secret-add other --publish-rm 80 \
          --publish-add 81:81 --constraint-rm node.role==worker --constraint-add node.role==manager \
          --host-rm db --host-add db:2.2.2.2 --dns-rm 1.1.1.1 --ulimit-add nofile=2 --sysctl-rm a \
          --group-rm g --container-label-add k=v web",
     );
-    expect(
+    assert_fields(
         &spec,
         &[
             ("/C/Env", json!(["B=3", "C=4"])),
@@ -256,10 +256,11 @@ fn lists_are_added_to_and_removed_from() {
 }
 
 #[test]
-fn an_update_changes_only_what_it_is_given() {
-    let first = "--name web --replicas 2 --limit-memory 64m --update-parallelism 2 nginx:1 -x";
-    let spec = update(first, "--image nginx:2 --limit-cpu 1 --update-delay 1s --force web");
-    expect(
+fn update_changes_only_specified_fields() {
+    let create_args =
+        "--name web --replicas 2 --limit-memory 64m --update-parallelism 2 nginx:1 -x";
+    let spec = update(create_args, "--image nginx:2 --limit-cpu 1 --update-delay 1s --force web");
+    assert_fields(
         &spec,
         &[
             ("/C/Image", json!("nginx:2")),
@@ -271,34 +272,34 @@ fn an_update_changes_only_what_it_is_given() {
             ("/Mode", json!({"Replicated": {"Replicas": 2}})),
         ],
     );
-    expect(
-        &update(first, "--args 'a \"b c\"' --replicas 5 web"),
+    assert_fields(
+        &update(create_args, "--args 'a \"b c\"' --replicas 5 web"),
         &[("/C/Args", json!(["a", "b c"])), ("/Mode/Replicated/Replicas", json!(5))],
     );
 }
 
 #[test]
-fn dropping_an_added_capability_only_takes_it_back() {
-    let first = "--cap-add NET_ADMIN --cap-drop CHOWN nginx";
-    let spec = update(first, "--cap-drop NET_ADMIN --cap-add CHOWN web");
-    expect(&spec, &[("/C/CapabilityAdd", Value::Null), ("/C/CapabilityDrop", Value::Null)]);
-    let spec = update(first, "--cap-add RESET --cap-add SYS_TIME --cap-drop RESET web");
-    expect(
+fn opposite_capability_flags_cancel_out() {
+    let create_args = "--cap-add NET_ADMIN --cap-drop CHOWN nginx";
+    let spec = update(create_args, "--cap-drop NET_ADMIN --cap-add CHOWN web");
+    assert_fields(&spec, &[("/C/CapabilityAdd", Value::Null), ("/C/CapabilityDrop", Value::Null)]);
+    let spec = update(create_args, "--cap-add RESET --cap-add SYS_TIME --cap-drop RESET web");
+    assert_fields(
         &spec,
         &[("/C/CapabilityAdd", json!(["CAP_SYS_TIME"])), ("/C/CapabilityDrop", Value::Null)],
     );
 }
 
 #[test]
-fn a_health_check_can_be_switched_off_and_on_again() {
+fn health_check_can_be_disabled_and_reenabled() {
     let off = update("--health-cmd x nginx", "--no-healthcheck web");
-    expect(&off, &[("/C/Healthcheck", json!({"Test": ["NONE"]}))]);
+    assert_fields(&off, &[("/C/Healthcheck", json!({"Test": ["NONE"]}))]);
     let on = update("--no-healthcheck nginx", "--health-interval 1s web");
-    expect(&on, &[("/C/Healthcheck", json!({"Interval": 1_000_000_000}))]);
+    assert_fields(&on, &[("/C/Healthcheck", json!({"Interval": 1_000_000_000}))]);
 }
 
 #[test]
-fn a_rollback_stands_alone() {
+fn rollback_excludes_spec_flags() {
     let flags = |line: &str| Update::try_parse_from(line.split(' ')).unwrap().flags;
     assert!(flags("update --rollback -d -q web").is_only_rollback());
     assert!(!flags("update --rollback --replicas 2 web").is_only_rollback());

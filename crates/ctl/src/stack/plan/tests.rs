@@ -56,67 +56,69 @@ fn stack() -> Stack {
             spec: service_spec("shop_web"),
             build: None,
         }],
-        places: Default::default(),
+        positions: Default::default(),
         warnings: Vec::new(),
     }
 }
 
 #[test]
-fn an_empty_cluster_gets_everything() {
-    let (stack, existing) = (stack(), Existing::default());
-    let plan = make(&stack, &existing, true).unwrap();
+fn empty_cluster_creates_all_objects() {
+    let (stack, existing) = (stack(), ExistingObjects::default());
+    let plan = build(&stack, &existing, true).unwrap();
     assert_eq!((plan.networks.len(), plan.secrets.len(), plan.configs.len()), (1, 1, 1));
     let mut spec = service_spec("shop_web");
-    assert_eq!(service(&mut spec, &existing), None);
+    assert_eq!(merge_existing(&mut spec, &existing), None);
 }
 
 #[test]
-fn what_is_there_is_not_made_again() {
+fn does_not_recreate_existing_objects() {
     let stack = stack();
-    let existing = Existing {
+    let existing = ExistingObjects {
         networks: vec![Network {
             spec: Some(stack.networks[0].spec.clone()),
             ..Default::default()
         }],
         configs: vec![Config { spec: Some(stack.configs[0].spec.clone()), ..Default::default() }],
-        ..Existing::default()
+        ..ExistingObjects::default()
     };
-    let plan = make(&stack, &existing, false).unwrap();
-    assert!(plan.networks.is_empty() && plan.configs.is_empty() && plan.known_configs.is_empty());
+    let plan = build(&stack, &existing, false).unwrap();
+    assert!(
+        plan.networks.is_empty() && plan.configs.is_empty() && plan.existing_configs.is_empty()
+    );
 }
 
 #[test]
-fn a_network_of_another_stack_is_joined_only_where_the_file_says_that_it_is_another_s() {
+fn network_of_other_stack_must_be_external() {
     let mut stack = stack();
     let mut spec = stack.networks[0].spec.clone();
     let labels = &mut spec.annotations.as_mut().unwrap().labels;
     labels.insert(NAMESPACE_LABEL.to_owned(), "blog".to_owned());
     let networks = vec![Network { spec: Some(spec), ..Default::default() }];
-    let existing = Existing { networks, ..Existing::default() };
-    let refusal = make(&stack, &existing, false).unwrap_err().to_string();
-    assert!(refusal.contains("network shop_back exists and belongs to stack blog"), "{refusal}");
+    let existing = ExistingObjects { networks, ..ExistingObjects::default() };
+    let error = build(&stack, &existing, false).unwrap_err().to_string();
+    assert!(error.contains("network shop_back exists and belongs to stack blog"), "{error}");
     stack.networks[0].external = true;
-    assert!(make(&stack, &existing, false).is_ok());
+    assert!(build(&stack, &existing, false).is_ok());
 }
 
 #[test]
-fn everything_that_stands_in_the_way_is_said_at_once() {
+fn reports_all_conflicts_together() {
     let mut stack = stack();
     stack.networks[0].external = true;
     stack.secrets[0].external = true;
     stack.configs[0].external = true;
-    stack.places = ["networks.back", "secrets.pw", "configs.conf", "services.web"]
+    stack.positions = ["networks.back", "secrets.pw", "configs.conf", "services.web"]
         .into_iter()
         .zip(1..)
         .map(|(path, line)| (path.into(), Position { file: "c.yaml".into(), line, column: 3 }))
         .collect();
     let mut foreign = service_spec("shop_web");
     foreign.annotations.as_mut().unwrap().labels.clear();
-    let existing = Existing {
+    let existing = ExistingObjects {
         services: vec![Service { spec: Some(foreign), ..Default::default() }],
-        ..Existing::default()
+        ..ExistingObjects::default()
     };
-    let errors = make(&stack, &existing, false).unwrap_err().to_string();
+    let errors = build(&stack, &existing, false).unwrap_err().to_string();
     let external = "is declared as external, but could not be found: make it with";
     let end = "before the stack is deployed";
     let expected = [
@@ -140,17 +142,17 @@ fn everything_that_stands_in_the_way_is_said_at_once() {
 }
 
 #[test]
-fn only_services_of_the_stack_that_the_file_lacks_are_pruned() {
+fn prunes_only_unreferenced_stack_services() {
     let stack = stack();
     let service = |name: &str| Service { spec: Some(service_spec(name)), ..Default::default() };
     let mut foreign = service("other");
     foreign.spec.as_mut().unwrap().annotations.as_mut().unwrap().labels.clear();
-    let existing = Existing {
+    let existing = ExistingObjects {
         services: vec![service("shop_web"), service("shop_old"), foreign],
-        ..Existing::default()
+        ..ExistingObjects::default()
     };
     let names = |prune| -> Vec<String> {
-        let plan = make(&stack, &existing, prune).unwrap();
+        let plan = build(&stack, &existing, prune).unwrap();
         plan.prune.iter().map(|s| s.spec_name().to_owned()).collect()
     };
     assert_eq!(names(true), ["shop_old"]);
@@ -158,32 +160,32 @@ fn only_services_of_the_stack_that_the_file_lacks_are_pruned() {
 }
 
 #[test]
-fn a_changed_service_is_updated_and_keeps_its_forced_replacements() {
+fn update_preserves_force_update_counter() {
     let mut stored = service_spec("shop_web");
     stored.task.as_mut().unwrap().force_update = 3;
-    let existing = Existing {
+    let existing = ExistingObjects {
         services: vec![Service { spec: Some(stored), ..Service::default() }],
-        ..Existing::default()
+        ..ExistingObjects::default()
     };
-    let mut wanted = service_spec("shop_web");
-    assert!(service(&mut wanted, &existing).is_some());
-    assert_eq!(wanted.task.unwrap().force_update, 3);
+    let mut desired = service_spec("shop_web");
+    assert!(merge_existing(&mut desired, &existing).is_some());
+    assert_eq!(desired.task.unwrap().force_update, 3);
 }
 
 #[test]
-fn the_number_of_tasks_that_the_cluster_has_chosen_stays() {
+fn update_preserves_autoscaled_replica_count() {
     let spec = |replicas, max| ServiceSpec {
         mode: Some(Mode::Replicated(ReplicatedMode { replicas })),
         autoscale: Some(Autoscale { min: 2, max, cpu_percent: 70, cooldown: None }),
         ..service_spec("shop_web")
     };
-    let existing = Existing {
+    let existing = ExistingObjects {
         services: vec![Service { spec: Some(spec(7, 10)), ..Service::default() }],
-        ..Existing::default()
+        ..ExistingObjects::default()
     };
-    for (max, kept) in [(10, 7), (5, 5)] {
-        let mut wanted = spec(2, max);
-        service(&mut wanted, &existing);
-        assert_eq!(wanted.mode, Some(Mode::Replicated(ReplicatedMode { replicas: kept })));
+    for (max, expected) in [(10, 7), (5, 5)] {
+        let mut desired = spec(2, max);
+        merge_existing(&mut desired, &existing);
+        assert_eq!(desired.mode, Some(Mode::Replicated(ReplicatedMode { replicas: expected })));
     }
 }

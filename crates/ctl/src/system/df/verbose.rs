@@ -6,15 +6,15 @@ use anyhow::Result;
 use serde_json::{Map, Value, json};
 use swarm_api::id::short;
 use swarm_api::size::format_decimal;
-use swarm_docker_json::time::parse;
+use swarm_docker_types::time::parse;
 
 use crate::age::ago;
-use crate::container::ls::row_of as container_row;
-use crate::image::ls::rows_of as image_rows;
+use crate::container::ls::container_row;
+use crate::image::ls::image_rows;
 use crate::listing::{Column, ListFlags, Listing, TableFlags};
 use crate::output;
 
-const IMAGES: &[Column] = &[
+const IMAGE_COLUMNS: &[Column] = &[
     ("REPOSITORY", "Repository"),
     ("TAG", "Tag"),
     ("IMAGE ID", "ID"),
@@ -24,7 +24,7 @@ const IMAGES: &[Column] = &[
     ("UNIQUE SIZE", "UniqueSize"),
     ("CONTAINERS", "Containers"),
 ];
-const CONTAINERS: &[Column] = &[
+const CONTAINER_COLUMNS: &[Column] = &[
     ("CONTAINER ID", "ID"),
     ("IMAGE", "Image"),
     ("COMMAND", "Command"),
@@ -34,8 +34,8 @@ const CONTAINERS: &[Column] = &[
     ("STATUS", "Status"),
     ("NAMES", "Names"),
 ];
-const VOLUMES: &[Column] = &[("VOLUME NAME", "Name"), ("LINKS", "Links"), ("SIZE", "Size")];
-const STEPS: &[Column] = &[
+const VOLUME_COLUMNS: &[Column] = &[("VOLUME NAME", "Name"), ("LINKS", "Links"), ("SIZE", "Size")];
+const BUILD_CACHE_COLUMNS: &[Column] = &[
     ("CACHE ID", "ID"),
     ("CACHE TYPE", "CacheType"),
     ("SIZE", "Size"),
@@ -46,48 +46,55 @@ const STEPS: &[Column] = &[
 ];
 
 /// Shows a table for each kind of object, or all in one document.
-pub fn print(used: &Value, flags: &TableFlags) -> Result<()> {
-    let kinds = kinds(used, SystemTime::now());
+pub fn print(usage: &Value, flags: &TableFlags) -> Result<()> {
+    let sections = sections(usage, SystemTime::now());
     if flags.is_plain() {
-        let tables = kinds.iter().map(|(_, heading, listing)| {
+        let tables = sections.iter().map(|(_, heading, listing)| {
             let table = listing.render(&ListFlags::default())?;
             Ok(format!("{heading}\n\n{table}"))
         });
         let tables = tables.collect::<Result<Vec<_>>>()?;
         return Ok(output::raw(tables.join("\n").as_bytes())?);
     }
-    let all =
-        kinds.iter().map(|(name, _, listing)| ((*name).to_owned(), Value::Array(listing.values())));
-    let all = Value::Object(all.collect::<Map<_, _>>());
+    let document = sections
+        .iter()
+        .map(|(name, _, listing)| ((*name).to_owned(), Value::Array(listing.values())));
+    let document = Value::Object(document.collect::<Map<_, _>>());
     match flags.output {
-        Some(language) => Ok(output::raw(language.write(&all)?.as_bytes())?),
-        None => Listing { columns: &[], rows: vec![all], key: "" }.print(&flags.clone().into()),
+        Some(format) => Ok(output::raw(format.render(&document)?.as_bytes())?),
+        None => {
+            Listing { columns: &[], rows: vec![document], key: "" }.print(&flags.clone().into())
+        }
     }
 }
 
 /// The name of each kind, what stands above its table, and its objects.
-fn kinds(used: &Value, now: SystemTime) -> [(&'static str, String, Listing); 4] {
+fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing); 4] {
     let rows = |kind: &str, row: &dyn Fn(&Value) -> Value| -> Vec<Value> {
-        used[kind].as_array().into_iter().flatten().map(row).collect()
+        usage[kind].as_array().into_iter().flatten().map(row).collect()
     };
-    let images = rows("Images", &|one| image(one, now));
-    let steps = rows("BuildCache", &|one| step(one, now));
-    let cached = used["BuildCache"].as_array().into_iter().flatten();
-    let cached = format_decimal(cached.map(|step| number(&step["Size"])).sum());
+    let images = rows("Images", &|entry| image(entry, now));
+    let cache_rows = rows("BuildCache", &|entry| build_cache_row(entry, now));
+    let cached = usage["BuildCache"].as_array().into_iter().flatten();
+    let cached = format_decimal(cached.map(|record| number(&record["Size"])).sum());
     let list = |columns, rows| Listing { columns, rows, key: "ID" };
     [
-        ("Images", "Images space usage:".to_owned(), list(IMAGES, images)),
+        ("Images", "Images space usage:".to_owned(), list(IMAGE_COLUMNS, images)),
         (
             "Containers",
             "Containers space usage:".to_owned(),
-            list(CONTAINERS, rows("Containers", &container)),
+            list(CONTAINER_COLUMNS, rows("Containers", &container)),
         ),
         (
             "Volumes",
             "Local Volumes space usage:".to_owned(),
-            list(VOLUMES, rows("Volumes", &volume)),
+            list(VOLUME_COLUMNS, rows("Volumes", &volume)),
         ),
-        ("BuildCache", format!("Build cache usage: {cached}"), list(STEPS, steps)),
+        (
+            "BuildCache",
+            format!("Build cache usage: {cached}"),
+            list(BUILD_CACHE_COLUMNS, cache_rows),
+        ),
     ]
 }
 
@@ -115,25 +122,25 @@ fn container(container: &Value) -> Value {
 }
 
 fn volume(volume: &Value) -> Value {
-    let usage = &volume["UsageData"];
+    let usage_data = &volume["UsageData"];
     json!({
         "Name": volume["Name"],
-        "Links": number(&usage["RefCount"]),
-        "Size": usage["Size"].as_u64().map_or_else(|| "N/A".to_owned(), format_decimal),
+        "Links": number(&usage_data["RefCount"]),
+        "Size": usage_data["Size"].as_u64().map_or_else(|| "N/A".to_owned(), format_decimal),
     })
 }
 
-fn step(step: &Value, now: SystemTime) -> Value {
-    let since = |key: &str| ago(step[key].as_str().and_then(parse).as_ref(), now);
+fn build_cache_row(build_cache_row: &Value, now: SystemTime) -> Value {
+    let since = |key: &str| ago(build_cache_row[key].as_str().and_then(parse).as_ref(), now);
     json!({
-        "ID": short(step["ID"].as_str().unwrap_or_default()),
-        "CacheType": step["Type"],
-        "Description": step["Description"],
-        "Size": format_decimal(number(&step["Size"])),
+        "ID": short(build_cache_row["ID"].as_str().unwrap_or_default()),
+        "CacheType": build_cache_row["Type"],
+        "Description": build_cache_row["Description"],
+        "Size": format_decimal(number(&build_cache_row["Size"])),
         "CreatedSince": since("CreatedAt"),
         "LastUsedSince": since("LastUsedAt"),
-        "UsageCount": step["UsageCount"],
-        "Shared": step["Shared"],
+        "UsageCount": build_cache_row["UsageCount"],
+        "Shared": build_cache_row["Shared"],
     })
 }
 
@@ -142,8 +149,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_object_has_a_row() {
-        let used = json!({
+    fn lists_one_row_per_object() {
+        let usage = json!({
             "Images": [{
                 "Id": "sha256:0123456789abcdef", "RepoTags": ["web:1", "web:2"],
                 "Size": 600, "SharedSize": 100, "Containers": 2,
@@ -155,18 +162,18 @@ mod tests {
             "Volumes": [{"Name": "data", "UsageData": {"Size": -1, "RefCount": 1}}],
             "BuildCache": [{"ID": "cd", "Size": 7}, {"ID": "ef", "Size": 8}],
         });
-        let kinds = kinds(&used, SystemTime::UNIX_EPOCH);
-        let shown = |at: usize, keys: &[&str]| {
-            let (_, heading, listing) = &kinds[at];
+        let sections = sections(&usage, SystemTime::UNIX_EPOCH);
+        let format_section = |index: usize, keys: &[&str]| {
+            let (_, heading, listing) = &sections[index];
             let cells = keys.iter().map(|key| listing.rows[0][*key].to_string().replace('"', ""));
             format!("{heading} {} x {}", listing.rows.len(), cells.collect::<Vec<_>>().join(" "))
         };
         let image = ["Repository", "Tag", "SharedSize", "UniqueSize", "Containers"];
-        assert_eq!(shown(0, &image), "Images space usage: 1 x web 1 100B 500B 2");
+        assert_eq!(format_section(0, &image), "Images space usage: 1 x web 1 100B 500B 2");
         let container = ["Names", "LocalVolumes", "Size"];
-        assert_eq!(shown(1, &container), "Containers space usage: 1 x box 1 5B");
+        assert_eq!(format_section(1, &container), "Containers space usage: 1 x box 1 5B");
         let volume = ["Name", "Links", "Size"];
-        assert_eq!(shown(2, &volume), "Local Volumes space usage: 1 x data 1 N/A");
-        assert_eq!(shown(3, &["ID", "Size"]), "Build cache usage: 15B 2 x cd 7B");
+        assert_eq!(format_section(2, &volume), "Local Volumes space usage: 1 x data 1 N/A");
+        assert_eq!(format_section(3, &["ID", "Size"]), "Build cache usage: 15B 2 x cd 7B");
     }
 }

@@ -12,10 +12,10 @@ use crate::top::table::{Cell, Column, Row, Tone};
 pub const COLUMNS: &[Column] = &[Column::new("WHEN", 26), Column::new("WHAT", 40).growing()];
 
 pub fn rows(state: &State, now: SystemTime) -> Vec<Row> {
-    let row = |(place, event): (u64, &Event)| {
-        let when = ago(Some(&timestamp(event.at)), now).to_lowercase();
-        let when = Cell::new(&when).weight(place).tone(Tone::Faint);
-        Row { id: place.to_string(), cells: vec![when, Cell::new(&event.text).tone(event.tone)] }
+    let row = |(index, event): (u64, &Event)| {
+        let age = ago(Some(&timestamp(event.time)), now).to_lowercase();
+        let age = Cell::new(&age).sort_key(index).tone(Tone::Faint);
+        Row { id: index.to_string(), cells: vec![age, Cell::new(&event.text).tone(event.tone)] }
     };
     (0..).zip(&state.events).map(row).collect()
 }

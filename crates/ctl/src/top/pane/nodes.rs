@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use swarm_api::{Node, NodeAvailability, UsageSample};
-use swarm_docker_json::node::{availability, state as state_of};
+use swarm_docker_types::node::{availability, state as state_name};
 
-use super::share;
+use super::percent_cell;
 use crate::node::manager_status;
-use crate::tasks::capital;
+use crate::tasks::capitalize;
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Row, Tone};
 
 pub const COLUMNS: &[Column] = &[
     Column::new("HOSTNAME", 20),
-    Column::new("ID", 25).only_from(120),
-    Column::new("ADDRESS", 15).only_from(120),
+    Column::new("ID", 25).min_pane_width(120),
+    Column::new("ADDRESS", 15).min_pane_width(120),
     Column::new("STATUS", 12),
     Column::new("AVAILABILITY", 12),
     Column::new("MANAGER", 11),
@@ -22,7 +22,7 @@ pub const COLUMNS: &[Column] = &[
     Column::new("CPU", 4).descending(),
     Column::new("MEM", 4).descending(),
     Column::new("DISK", 4).descending(),
-    Column::new("ENGINE", 10).growing().only_from(120),
+    Column::new("ENGINE", 10).growing().min_pane_width(120),
 ];
 
 pub fn rows(state: &State) -> Vec<Row> {
@@ -32,27 +32,27 @@ pub fn rows(state: &State) -> Vec<Row> {
     }
     let row = |node: &Node| {
         let tasks = tasks.get(node.id.as_str()).copied().unwrap_or(0);
-        row(node, tasks, state.used.nodes.get(&node.id))
+        row(node, tasks, state.usage.nodes.get(&node.id))
     };
     state.nodes.values().map(row).collect()
 }
 
-fn row(node: &Node, tasks: u64, used: Option<&UsageSample>) -> Row {
+fn row(node: &Node, tasks: u64, sample: Option<&UsageSample>) -> Row {
     let tone = if node.is_ready() { Tone::Good } else { Tone::Bad };
-    let takes = match node.availability() {
+    let availability_tone = match node.availability() {
         NodeAvailability::Active => Tone::Plain,
         NodeAvailability::Pause | NodeAvailability::Drain => Tone::Busy,
     };
-    let engine = node.description.as_ref().and_then(|described| described.engine.as_ref());
-    let [cpu, memory, disk] = shares(node, used);
+    let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
+    let [cpu, memory, disk] = usage_cells(node, sample);
     let cells = vec![
         Cell::new(node.hostname()),
         Cell::new(&node.id),
         Cell::new(node.status.as_ref().map_or("", |status| &status.addr)),
-        Cell::new(&capital(state_of(node.state()))).tone(tone),
-        Cell::new(&capital(availability(node.availability()))).tone(takes),
+        Cell::new(&capitalize(state_name(node.state()))).tone(tone),
+        Cell::new(&capitalize(availability(node.availability()))).tone(availability_tone),
         Cell::new(&manager_status(node)),
-        Cell::new(&tasks.to_string()).weight(tasks),
+        Cell::new(&tasks.to_string()).sort_key(tasks),
         cpu,
         memory,
         disk,
@@ -62,13 +62,19 @@ fn row(node: &Node, tasks: u64, used: Option<&UsageSample>) -> Row {
 }
 
 /// Of its CPUs, its memory and the disk that has its containers.
-fn shares(node: &Node, used: Option<&UsageSample>) -> [Cell; 3] {
-    let Some(used) = used else { return [(); 3].map(|()| Cell::unknown()) };
-    let all = node.description.as_ref().and_then(|described| described.resources.as_ref());
-    let whole = |count: Option<i64>| count.and_then(|count| u64::try_from(count).ok()).unwrap_or(0);
+fn usage_cells(node: &Node, sample: Option<&UsageSample>) -> [Cell; 3] {
+    let Some(sample) = sample else { return [(); 3].map(|()| Cell::unknown()) };
+    let resources =
+        node.description.as_ref().and_then(|description| description.resources.as_ref());
+    let capacity =
+        |count: Option<i64>| count.and_then(|count| u64::try_from(count).ok()).unwrap_or(0);
     [
-        share(used.nano_cpus, whole(all.map(|all| all.nano_cpus))).tone(Tone::Plain),
-        share(used.memory_bytes, whole(all.map(|all| all.memory_bytes))),
-        share(used.disk_bytes, used.disk_total),
+        percent_cell(sample.nano_cpus, capacity(resources.map(|resources| resources.nano_cpus)))
+            .tone(Tone::Plain),
+        percent_cell(
+            sample.memory_bytes,
+            capacity(resources.map(|resources| resources.memory_bytes)),
+        ),
+        percent_cell(sample.disk_bytes, sample.disk_total),
     ]
 }

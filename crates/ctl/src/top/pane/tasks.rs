@@ -3,29 +3,29 @@
 use std::time::SystemTime;
 
 use swarm_api::{Task, id};
-use swarm_docker_json::task::state as state_of;
+use swarm_docker_types::task::state as state_name;
 
-use super::{cpu, memory};
+use super::{cpu_cell, memory_cell};
 use crate::age::ago;
-use crate::tasks::{capital, waiting_reason, without_digest};
-use crate::top::event::tone_of;
+use crate::tasks::{capitalize, waiting_reason, without_digest};
+use crate::top::event::task_tone;
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Row, Tone};
 
 pub const COLUMNS: &[Column] = &[
     Column::new("NAME", 20).growing(),
-    Column::new("ID", 12).only_from(120),
-    Column::new("IMAGE", 16).growing().only_from(120),
+    Column::new("ID", 12).min_pane_width(120),
+    Column::new("IMAGE", 16).growing().min_pane_width(120),
     Column::new("NODE", 10),
     Column::new("CURRENT STATE", 26),
-    Column::new("CPU", 6).descending().only_from(100),
-    Column::new("MEMORY", 8).descending().only_from(100),
+    Column::new("CPU", 6).descending().min_pane_width(100),
+    Column::new("MEMORY", 8).descending().min_pane_width(100),
     Column::new("ERROR", 20).growing(),
 ];
 
 /// Whose tasks are shown, by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Of {
+pub enum Scope {
     #[default]
     All,
     Service(String),
@@ -35,25 +35,26 @@ pub enum Of {
 /// Which tasks are shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    pub of: Of,
+    pub scope: Scope,
     /// Also those in whose place others are by now.
-    pub with_ended: bool,
+    pub include_terminated: bool,
 }
 
 impl Selection {
-    fn has(&self, task: &Task) -> bool {
-        let is_of_it = match &self.of {
-            Of::All => true,
-            Of::Service(service) => task.service_id == *service,
-            Of::Node(node) => task.node_id == *node,
+    fn matches(&self, task: &Task) -> bool {
+        let in_scope = match &self.scope {
+            Scope::All => true,
+            Scope::Service(service) => task.service_id == *service,
+            Scope::Node(node) => task.node_id == *node,
         };
-        is_of_it && (self.with_ended || task.is_wanted() || task.is_on_node())
+        in_scope && (self.include_terminated || task.should_run() || task.is_on_node())
     }
 }
 
 /// The newest first, so that it comes before others of its name.
 pub fn rows(state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
-    let mut tasks: Vec<&Task> = state.tasks.values().filter(|task| selection.has(task)).collect();
+    let mut tasks: Vec<&Task> =
+        state.tasks.values().filter(|task| selection.matches(task)).collect();
     tasks.sort_by_key(|task| {
         std::cmp::Reverse(task.meta.as_ref().map_or(0, |meta| meta.created_index))
     });
@@ -62,17 +63,18 @@ pub fn rows(state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
 
 fn row(task: &Task, state: &State, now: SystemTime) -> Row {
     let since = task.status.as_ref().and_then(|status| status.timestamp.as_ref());
-    let current = format!("{} {}", capital(state_of(task.state())), ago(since, now).to_lowercase());
+    let current =
+        format!("{} {}", capitalize(state_name(task.state())), ago(since, now).to_lowercase());
     let node = state.nodes.get(&task.node_id).map_or(task.node_id.as_str(), |n| n.hostname());
-    let used = state.used.tasks.get(&task.id);
+    let sample = state.usage.tasks.get(&task.id);
     let cells = vec![
         Cell::new(&task.slot_name()),
         Cell::new(id::short(&task.id)),
         Cell::new(&without_digest(task.container().map_or("", |container| &container.image))),
         Cell::new(node),
-        Cell::new(current.trim_end()).tone(tone_of(task)),
-        cpu(used),
-        memory(used),
+        Cell::new(current.trim_end()).tone(task_tone(task)),
+        cpu_cell(sample),
+        memory_cell(sample),
         Cell::new(&waiting_reason(task, now)).tone(Tone::Bad),
     ];
     Row { id: task.id.clone(), cells }

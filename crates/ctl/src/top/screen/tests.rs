@@ -4,13 +4,13 @@ use ratatui::backend::TestBackend;
 
 use super::*;
 use crate::top::fixture::{at, state};
-use crate::top::state::{News, State};
+use crate::top::state::{State, Update};
 
 /// What is on a terminal of this size, without spaces at the ends of lines.
-fn shown(state: &State, view: &View, seconds: u64, (width, height): (u16, u16)) -> String {
+fn render(state: &State, view: &View, seconds: u64, (width, height): (u16, u16)) -> String {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-    let seen = Seen { state, now: at(seconds), width };
-    terminal.draw(|frame| draw(frame.buffer_mut(), view, &seen, true)).unwrap();
+    let ctx = ViewContext { state, now: at(seconds), width };
+    terminal.draw(|frame| draw(frame.buffer_mut(), view, &ctx, true)).unwrap();
     let cells = terminal.backend().buffer().content.chunks(width.into());
     let lines = cells.map(|line| line.iter().map(|cell| cell.symbol()).collect::<String>());
     lines.map(|line| line.trim_end().to_owned() + "\n").collect()
@@ -18,10 +18,10 @@ fn shown(state: &State, view: &View, seconds: u64, (width, height): (u16, u16)) 
 
 /// `UPDATE_EXPECT=1` writes the files anew: look at them then.
 #[test]
-fn the_cluster_is_shown_on_small_and_on_large_terminals() {
+fn renders_small_and_large_terminals() {
     let (state, mut view) = (state(), View::default());
     let show =
-        |view: &View, size, file: ExpectFile| file.assert_eq(&shown(&state, view, 1000, size));
+        |view: &View, size, file: ExpectFile| file.assert_eq(&render(&state, view, 1000, size));
     show(&view, (80, 24), expect_file!["80x24.txt"]);
     show(&view, (200, 60), expect_file!["200x60.txt"]);
     view.pane = Pane::Tasks;
@@ -29,19 +29,19 @@ fn the_cluster_is_shown_on_small_and_on_large_terminals() {
 }
 
 #[test]
-fn what_is_not_confirmed_and_what_does_not_fit_is_said() {
+fn reports_stale_state_and_small_terminal() {
     let (mut state, view) = (state(), View::default());
-    state.apply(News::Silent("no manager answers".into()), at(1000));
-    let old = shown(&state, &view, 1003, (80, 24));
-    assert!(old.starts_with("this was so 4 seconds ago: no manager answers\n"), "{old}");
-    let narrow = shown(&state, &view, 1000, (20, 24));
+    state.apply(Update::Unreachable("no manager answers".into()), at(1000));
+    let stale = render(&state, &view, 1003, (80, 24));
+    assert!(stale.starts_with("this was so 4 seconds ago: no manager answers\n"), "{stale}");
+    let narrow = render(&state, &view, 1000, (20, 24));
     assert!(narrow.starts_with("this terminal is too\nsmall: 60 columns"), "{narrow}");
-    let low = shown(&state, &view, 1000, (80, 2));
-    assert!(low.starts_with("this terminal is too small"), "{low}");
+    let short = render(&state, &view, 1000, (80, 2));
+    assert!(short.starts_with("this terminal is too small"), "{short}");
 }
 
 #[test]
-fn of_a_thousand_services_the_chosen_one_is_on_the_screen() {
+fn scrolls_to_selected_row() {
     let mut state = state();
     let service = state.services["web-id"].clone();
     for number in 0..1000 {
@@ -49,9 +49,9 @@ fn of_a_thousand_services_the_chosen_one_is_on_the_screen() {
         state.services.insert(id.clone(), swarm_api::Service { id, ..service.clone() });
     }
     let mut view = View::default();
-    let seen = Seen { state: &state, now: at(1000), width: 80 };
-    view.press(crossterm::event::KeyCode::End.into(), &seen);
-    let last = shown(&state, &view, 1000, (80, 24));
+    let ctx = ViewContext { state: &state, now: at(1000), width: 80 };
+    view.handle_key(crossterm::event::KeyCode::End.into(), &ctx);
+    let last = render(&state, &view, 1000, (80, 24));
     assert!(last.contains(" 1003/1003"), "{last}");
     assert_eq!(last.lines().filter(|line| line.contains("0/3")).count(), 15, "{last}");
 }

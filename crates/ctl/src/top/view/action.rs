@@ -4,44 +4,49 @@ use crossterm::event::KeyCode;
 use swarm_api::{Service, Task, TaskState};
 
 use super::{Prompt, View};
-use crate::service::logs::has_terminal;
-use crate::top::change::{Change, Verb};
-use crate::top::pane::{Of, Pane};
+use crate::service::logs::has_tty;
+use crate::top::operation::{Operation, OperationKind};
+use crate::top::pane::{Pane, Scope};
 use crate::top::state::State;
 
 /// Lines of each task that logs begin with.
-const LINES: &str = "100";
+const LOG_TAIL: &str = "100";
 
 /// What keys ask for outside of the view.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
     Quit,
     /// Give the terminal to `swarmctl` with these words, until it ends.
-    Open(Vec<String>),
-    Make(Change),
+    Run(Vec<String>),
+    Execute(Operation),
 }
 
 impl View {
     /// Does what a key is for with the object of this id in the present pane.
-    pub(super) fn act(&mut self, key: KeyCode, id: &str, state: &State) -> Option<Action> {
+    pub(super) fn handle_row_key(
+        &mut self,
+        key: KeyCode,
+        id: &str,
+        state: &State,
+    ) -> Option<Action> {
         match self.pane {
             Pane::Nodes => {
                 let name = state.nodes.get(id)?.hostname();
                 match key {
-                    KeyCode::Enter => self.show_tasks(Of::Node(id.to_owned())),
-                    KeyCode::Char('d') => self.ask(Verb::Drain, id, name),
-                    KeyCode::Char('a') => self.ask(Verb::Activate, id, name),
+                    KeyCode::Enter => self.show_tasks(Scope::Node(id.to_owned())),
+                    KeyCode::Char('d') => self.confirm(OperationKind::Drain, id, name),
+                    KeyCode::Char('a') => self.confirm(OperationKind::Activate, id, name),
                     _ => {}
                 }
                 None
             }
-            Pane::Services => self.act_on_service(key, state.services.get(id)?),
+            Pane::Services => self.handle_service_key(key, state.services.get(id)?),
             Pane::Tasks => {
                 let task = state.tasks.get(id)?;
                 match key {
                     KeyCode::Enter | KeyCode::Char('l') => {
-                        let has_terminal = task.container().is_some_and(|container| container.tty);
-                        Some(logs(id, has_terminal))
+                        let has_tty = task.container().is_some_and(|container| container.tty);
+                        Some(logs(id, has_tty))
                     }
                     KeyCode::Char('x') => self.open_shell(task),
                     _ => None,
@@ -51,20 +56,20 @@ impl View {
         }
     }
 
-    fn act_on_service(&mut self, key: KeyCode, service: &Service) -> Option<Action> {
+    fn handle_service_key(&mut self, key: KeyCode, service: &Service) -> Option<Action> {
         let (id, name) = (service.id.as_str(), service.spec_name());
         match key {
-            KeyCode::Enter => self.show_tasks(Of::Service(id.to_owned())),
-            KeyCode::Char('l') => return Some(logs(id, has_terminal(service))),
+            KeyCode::Enter => self.show_tasks(Scope::Service(id.to_owned())),
+            KeyCode::Char('l') => return Some(logs(id, has_tty(service))),
             KeyCode::Char('s') if service.is_global() => {
-                self.say(Err(anyhow::anyhow!("{name} has one task on each node")));
+                self.set_status(Err(anyhow::anyhow!("{name} has one task on each node")));
             }
             KeyCode::Char('s') => {
                 let (id, name) = (id.to_owned(), name.to_owned());
-                self.prompt = Prompt::Replicas { id, name, typed: String::new() };
+                self.prompt = Prompt::Replicas { id, name, input: String::new() };
             }
-            KeyCode::Char('r') => self.ask(Verb::Restart, id, name),
-            KeyCode::Char('b') => self.ask(Verb::RollBack, id, name),
+            KeyCode::Char('r') => self.confirm(OperationKind::Restart, id, name),
+            KeyCode::Char('b') => self.confirm(OperationKind::RollBack, id, name),
             _ => {}
         }
         None
@@ -72,26 +77,26 @@ impl View {
 
     fn open_shell(&mut self, task: &Task) -> Option<Action> {
         if task.state() == TaskState::Running {
-            return Some(Action::Open(["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec()));
+            return Some(Action::Run(["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec()));
         }
-        self.say(Err(anyhow::anyhow!("{} does not run", task.slot_name())));
+        self.set_status(Err(anyhow::anyhow!("{} does not run", task.slot_name())));
         None
     }
 
-    fn show_tasks(&mut self, of: Of) {
-        self.selection.of = of;
+    fn show_tasks(&mut self, scope: Scope) {
+        self.selection.scope = scope;
         self.pane = Pane::Tasks;
     }
 
-    fn ask(&mut self, verb: Verb, id: &str, name: &str) {
+    fn confirm(&mut self, kind: OperationKind, id: &str, name: &str) {
         let (id, name) = (id.to_owned(), name.to_owned());
-        self.prompt = Prompt::Sure(Change { verb, id, name });
+        self.prompt = Prompt::Confirm(Operation { kind, id, name });
     }
 }
 
 /// Follows the logs of a service or task.
-fn logs(id: &str, has_terminal: bool) -> Action {
-    let raw = has_terminal.then_some("--raw");
-    let words = ["service", "logs", "--follow", "--tail", LINES].into_iter().chain(raw);
-    Action::Open(words.chain([id]).map(str::to_owned).collect())
+fn logs(id: &str, has_tty: bool) -> Action {
+    let raw = has_tty.then_some("--raw");
+    let args = ["service", "logs", "--follow", "--tail", LOG_TAIL].into_iter().chain(raw);
+    Action::Run(args.chain([id]).map(str::to_owned).collect())
 }

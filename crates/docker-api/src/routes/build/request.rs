@@ -6,24 +6,24 @@ use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::{Value, json};
-use swarm_build::{Entitlement, Given, Request};
-use swarm_containers::settings::Endpoint;
+use swarm_builder::{Entitlement, Request, StaticCredentials};
+use swarm_standalone::host_config::Endpoint;
 use zeroize::Zeroizing;
 
 use crate::api::Api;
-use crate::container_spec::{self, Wanted};
+use crate::container_spec::{self, ContainerCreate};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::registry_auth;
-use crate::routes::containers::network;
-use crate::routes::images::platform;
+use crate::routes::containers::resolve_network;
+use crate::routes::images::platform_param;
 
 /// The header with secrets: a JSON object of base 64 texts by id, in base 64 itself.
-const SECRETS: &str = "x-build-secrets";
+const SECRETS_HEADER: &str = "x-build-secrets";
 
 /// Numbers that limit the containers of a build, as a container has them.
-const NUMBERS: [(&str, &str); 6] = [
+const LIMIT_PARAMS: [(&str, &str); 6] = [
     ("memory", "Memory"),
     ("memswap", "MemorySwap"),
     ("cpushares", "CpuShares"),
@@ -33,36 +33,40 @@ const NUMBERS: [(&str, &str); 6] = [
 ];
 
 /// What the client lends to the build.
-pub fn credentials(headers: &HeaderMap) -> Result<Given> {
-    Ok(Given { secrets: secrets(headers)?, logins: registry_auth::all(headers)? })
+pub fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
+    Ok(StaticCredentials {
+        secrets: secrets(headers)?,
+        registries: registry_auth::for_all_registries(headers)?,
+    })
 }
 
-pub async fn read(api: &Api, query: &Query) -> Result<Request> {
+pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
     for key in ["cgroupparent", "outputs", "securityopt"] {
-        if !query.text(key).is_empty() {
-            return Err(Error::not_built(&format!("{key} of a build")));
+        if !query.get(key).is_empty() {
+            return Err(Error::unsupported(&format!("{key} of a build")));
         }
     }
     if query.flag("squash") {
-        return Err(Error::not_built("squash of a build"));
+        return Err(Error::unsupported("squash of a build"));
     }
-    if query.text("version") == "2" {
-        return Err(Error::not_built("version 2 of this call (use /grpc)"));
+    if query.get("version") == "2" {
+        return Err(Error::unsupported("version 2 of this call (use /grpc)"));
     }
-    let Wanted { spec, mut settings, endpoints, .. } = container_spec::read("", container(query)?)?;
+    let ContainerCreate { spec, mut settings, endpoints, .. } =
+        container_spec::parse("", container_config(query)?)?;
     for (reference, endpoint) in endpoints {
-        let network = network(api, reference).await?;
+        let network = resolve_network(api, reference).await?;
         settings.endpoints.push(Endpoint { network, ..endpoint });
     }
-    let text = |name: &str| Some(query.text(name).to_owned()).filter(|text| !text.is_empty());
+    let text = |name: &str| Some(query.get(name).to_owned()).filter(|text| !text.is_empty());
     Ok(Request {
         target: text("target"),
-        arguments: pairs(query, "buildargs")?,
-        labels: pairs(query, "labels")?,
+        arguments: map_param(query, "buildargs")?,
+        labels: map_param(query, "labels")?,
         no_cache: query.flag("nocache"),
         pull: query.flag("pull"),
-        cache_from: names(query.text("cachefrom"))?,
-        platform: platform(query)?,
+        cache_from: parse_cache_from(query.get("cachefrom"))?,
+        platform: platform_param(query)?,
         settings,
         entitlements: entitlements(query)?,
         resources: spec.resources,
@@ -74,43 +78,45 @@ pub async fn read(api: &Api, query: &Query) -> Result<Request> {
 
 /// Parses `allow`, an extension of this API. Docker's classic builder has no entitlements.
 fn entitlements(query: &Query) -> Result<Vec<Entitlement>> {
-    let granted = query.texts("allow").into_iter().map(|name| name.parse::<Entitlement>());
+    let granted = query.get_all("allow").into_iter().map(|name| name.parse::<Entitlement>());
     granted.map(|parsed| parsed.map_err(|error| Error::invalid(error.to_string()))).collect()
 }
 
 /// What `RUN --mount=type=secret` shows, from a header of our own: Docker's clients have no way to send it here.
 fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
-    let Some(header) = headers.get(SECRETS) else { return Ok(BTreeMap::new()) };
-    let invalid = || Error::invalid(format!("invalid header {SECRETS}: want JSON in base 64"));
+    let Some(header) = headers.get(SECRETS_HEADER) else { return Ok(BTreeMap::new()) };
+    let invalid =
+        || Error::invalid(format!("invalid header {SECRETS_HEADER}: want JSON in base 64"));
     let json = URL_SAFE.decode(header).map_err(|_| invalid())?;
-    let texts: BTreeMap<String, String> = serde_json::from_slice(&json).map_err(|_| invalid())?;
+    let encoded: BTreeMap<String, String> = serde_json::from_slice(&json).map_err(|_| invalid())?;
     let secret = |(id, text): (String, String)| {
         Ok((id, Zeroizing::new(URL_SAFE.decode(text).map_err(|_| invalid())?)))
     };
-    texts.into_iter().map(secret).collect()
+    encoded.into_iter().map(secret).collect()
 }
 
 /// A container as those of the build are to be.
-fn container(query: &Query) -> Result<Fields> {
+fn container_config(query: &Query) -> Result<Fields> {
     let mut host = json!({
-        "NetworkMode": query.text("networkmode"),
-        "ExtraHosts": query.texts("extrahosts"),
-        "CpusetCpus": query.text("cpusetcpus"),
-        "CpusetMems": query.text("cpusetmems"),
+        "NetworkMode": query.get("networkmode"),
+        "ExtraHosts": query.get_all("extrahosts"),
+        "CpusetCpus": query.get("cpusetcpus"),
+        "CpusetMems": query.get("cpusetmems"),
     });
-    for (name, key) in NUMBERS {
-        let text = query.text(name);
+    for (name, key) in LIMIT_PARAMS {
+        let text = query.get(name);
         if !text.is_empty() {
-            let wrong = |_| Error::invalid(format!("invalid {name} '{text}': want a whole number"));
-            host[key] = text.parse::<i64>().map_err(wrong)?.into();
+            let invalid =
+                |_| Error::invalid(format!("invalid {name} '{text}': want a whole number"));
+            host[key] = text.parse::<i64>().map_err(invalid)?.into();
         }
     }
-    host["Ulimits"] = value(query, "ulimits")?;
+    host["Ulimits"] = json_param(query, "ulimits")?;
     Fields::parse(json!({ "Image": "scratch", "HostConfig": host }).to_string().as_bytes())
 }
 
-fn value(query: &Query, name: &str) -> Result<Value> {
-    match query.text(name) {
+fn json_param(query: &Query, name: &str) -> Result<Value> {
+    match query.get(name) {
         "" => Ok(Value::Null),
         text => serde_json::from_str(text)
             .map_err(|error| Error::invalid(format!("invalid {name}: {error}"))),
@@ -118,16 +124,16 @@ fn value(query: &Query, name: &str) -> Result<Value> {
 }
 
 /// A JSON object of texts. What is null there is not set.
-fn pairs(query: &Query, name: &str) -> Result<BTreeMap<String, String>> {
+fn map_param(query: &Query, name: &str) -> Result<BTreeMap<String, String>> {
     let values: Option<BTreeMap<String, Option<String>>> =
-        serde_json::from_value(value(query, name)?)
+        serde_json::from_value(json_param(query, name)?)
             .map_err(|error| Error::invalid(format!("invalid {name}: {error}")))?;
-    let set = values.unwrap_or_default().into_iter();
-    Ok(set.filter_map(|(name, value)| Some((name, value?))).collect())
+    let entries = values.unwrap_or_default().into_iter();
+    Ok(entries.filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
 /// Images, as a JSON list.
-fn names(text: &str) -> Result<Vec<String>> {
+fn parse_cache_from(text: &str) -> Result<Vec<String>> {
     if text.is_empty() {
         return Ok(Vec::new());
     }

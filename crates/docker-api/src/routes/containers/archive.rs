@@ -11,7 +11,7 @@ use base64::Engine as _;
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use swarm_api::time::from_nanos;
-use swarm_docker_json::time::rfc3339;
+use swarm_docker_types::time::rfc3339;
 use swarm_engine::wire::{NO_FILE, READ_ONLY};
 use swarm_engine::{FileAction, FileInfo, LogStream, Session, SessionEvent};
 
@@ -21,7 +21,7 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 
 /// Tells clients what is at the path.
-const STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
+const PATH_STAT_HEADER: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
 /// Bits of Go's file modes, by those of stat(2): folders, links, devices, pipes, sockets, and so on.
 const GO_MODES: [(u32, u32); 6] = [
     (0o040_000, 1 << 31),
@@ -32,28 +32,28 @@ const GO_MODES: [(u32, u32); 6] = [
     (0o020_000, 1 << 26 | 1 << 21),
 ];
 
-fn path(query: &Query) -> Result<&str> {
-    match query.text("path") {
+fn path_param(query: &Query) -> Result<&str> {
+    match query.get("path") {
         "" => Err(Error::invalid("bad parameter: path cannot be empty")),
         path => Ok(path),
     }
 }
 
 /// Reads the whole output of a piece of work on files.
-async fn finish(mut session: Session, container: &str, path: &str) -> Result<Vec<u8>> {
+async fn collect_output(mut session: Session, container: &str, path: &str) -> Result<Vec<u8>> {
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     let code = loop {
         match session.next().await? {
             SessionEvent::Output(LogStream::Stderr, bytes) => errors.extend_from_slice(&bytes),
             SessionEvent::Output(_, bytes) => output.extend_from_slice(&bytes),
-            SessionEvent::Ended(status) => break status.code,
+            SessionEvent::Exited(status) => break status.code,
         }
     };
     match code {
         0 => Ok(output),
         NO_FILE => {
-            let text = format!("Could not find the file {path} in container {container}");
-            Err(Error::not_found(text))
+            let message = format!("Could not find the file {path} in container {container}");
+            Err(Error::not_found(message))
         }
         READ_ONLY => {
             Err(Error::new(StatusCode::FORBIDDEN, String::from_utf8_lossy(&errors).trim_end()))
@@ -62,37 +62,37 @@ async fn finish(mut session: Session, container: &str, path: &str) -> Result<Vec
     }
 }
 
-async fn describe(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
+async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
     let container = find(api, id)?;
     let action = FileAction::Describe { path: path.into() };
     let (session, _) = api.engine().open_files(&container.id, action).await?;
-    let text = finish(session, id, path).await?;
-    serde_json::from_slice(&text).map_err(|error| Error::invalid(error.to_string()))
+    let output = collect_output(session, id, path).await?;
+    serde_json::from_slice(&output).map_err(|error| Error::invalid(error.to_string()))
 }
 
 /// The header's text.
-fn stat(info: &FileInfo) -> String {
+fn encode_stat(info: &FileInfo) -> String {
     let kind = GO_MODES.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
     let mode = info.mode & 0o777 | kind.map_or(0, |(_, bits)| *bits);
     let modified = rfc3339(Some(&from_nanos(info.modified.saturating_mul(1_000_000_000))));
-    let shown = json!({
+    let stat = json!({
         "name": info.name,
         "size": info.size,
         "mode": mode,
         "mtime": modified,
         "linkTarget": info.link,
     });
-    base64::engine::general_purpose::STANDARD.encode(shown.to_string())
+    base64::engine::general_purpose::STANDARD.encode(stat.to_string())
 }
 
 /// `HEAD /containers/{id}/archive`
-pub async fn look(
+pub async fn stat(
     State(api): State<Api>,
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Response> {
-    let info = describe(&api, &id, path(&query)?).await?;
-    Ok([(STAT, stat(&info))].into_response())
+    let info = stat_path(&api, &id, path_param(&query)?).await?;
+    Ok([(PATH_STAT_HEADER, encode_stat(&info))].into_response())
 }
 
 /// `GET /containers/{id}/archive`: the file or folder, under its own name.
@@ -101,35 +101,38 @@ pub async fn read(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Response> {
-    let path = path(&query)?;
-    let info = describe(&api, &id, path).await?;
+    let path = path_param(&query)?;
+    let info = stat_path(&api, &id, path).await?;
     // With a dot at its end, the path means the content of the folder, and clients give it another name.
-    let usual = if path.ends_with("/.") { "." } else { &info.name };
+    let default_name = if path.ends_with("/.") { "." } else { &info.name };
     // A client of ours says how the entries are to begin.
-    let name = query.texts("name").first().copied().unwrap_or(usual).to_owned();
-    let archive = send(&api, &id, FileAction::Pack { path: path.into(), name }).await?;
-    api.tell_of(&find(&api, &id)?, "archive-path", &[("path", path)]);
-    Ok(([(CONTENT_TYPE, "application/x-tar".to_owned()), (STAT, stat(&info))], archive)
+    let name = query.get_all("name").first().copied().unwrap_or(default_name).to_owned();
+    let archive = stream_archive(&api, &id, FileAction::Pack { path: path.into(), name }).await?;
+    api.emit_container_event(&find(&api, &id)?, "archive-path", &[("path", path)]);
+    Ok((
+        [(CONTENT_TYPE, "application/x-tar".to_owned()), (PATH_STAT_HEADER, encode_stat(&info))],
+        archive,
+    )
         .into_response())
 }
 
 /// `GET /containers/{id}/export`: all files.
 pub async fn export(State(api): State<Api>, Path(id): Path<String>) -> Result<Response> {
-    let archive = send(&api, &id, FileAction::Export).await?;
-    api.tell_of(&find(&api, &id)?, "export", &[]);
+    let archive = stream_archive(&api, &id, FileAction::Export).await?;
+    api.emit_container_event(&find(&api, &id)?, "export", &[]);
     Ok(([(CONTENT_TYPE, "application/octet-stream")], archive).into_response())
 }
 
 /// The archive that an action writes.
-async fn send(api: &Api, id: &str, action: FileAction) -> Result<Body> {
+async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body> {
     let container = find(api, id)?;
     let (mut session, _) = api.engine().open_files(&container.id, action).await?;
     // What fails at once is told with the status.
-    let first = piece(&mut session).await;
+    let first = next_chunk(&mut session).await;
     let first = first.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
     let rest = stream::unfold(Some(session), |session| async move {
         let mut session = session?;
-        match piece(&mut session).await {
+        match next_chunk(&mut session).await {
             Ok(bytes) => bytes.map(|bytes| (Ok(bytes), Some(session))),
             Err(error) => {
                 // The answer has begun: only its broken end can tell the client.
@@ -142,7 +145,7 @@ async fn send(api: &Api, id: &str, action: FileAction) -> Result<Body> {
 }
 
 /// The next bytes of an archive. `None` at its end.
-async fn piece(session: &mut Session) -> io::Result<Option<Bytes>> {
+async fn next_chunk(session: &mut Session) -> io::Result<Option<Bytes>> {
     let mut reason = String::new();
     loop {
         match session.next().await.map_err(io::Error::other)? {
@@ -150,8 +153,8 @@ async fn piece(session: &mut Session) -> io::Result<Option<Bytes>> {
                 reason.push_str(&String::from_utf8_lossy(&text));
             }
             SessionEvent::Output(_, bytes) => return Ok(Some(bytes)),
-            SessionEvent::Ended(status) if status.code == 0 => return Ok(None),
-            SessionEvent::Ended(_) => return Err(io::Error::other(reason.trim_end().to_owned())),
+            SessionEvent::Exited(status) if status.code == 0 => return Ok(None),
+            SessionEvent::Exited(_) => return Err(io::Error::other(reason.trim_end().to_owned())),
         }
     }
 }
@@ -163,12 +166,12 @@ pub async fn write(
     query: Query,
     request: Request,
 ) -> Result<()> {
-    let path = path(&query)?;
-    if !describe(&api, &id, path).await?.is_folder {
+    let path = path_param(&query)?;
+    if !stat_path(&api, &id, path).await?.is_dir {
         return Err(Error::invalid("extraction point is not a directory"));
     }
     let container = find(&api, &id)?;
-    let action = FileAction::Unpack { folder: path.into(), keep_owners: true };
+    let action = FileAction::Unpack { dir: path.into(), keep_owners: true };
     let (session, mut input) = api.engine().open_files(&container.id, action).await?;
     let mut body = request.into_body().into_data_stream();
     let send = async {
@@ -178,9 +181,9 @@ pub async fn write(
         }
         input.close();
     };
-    let (done, ()) = tokio::join!(finish(session, &id, path), send);
-    done?;
-    api.tell_of(&container, "extract-to-dir", &[("path", path)]);
+    let (result, ()) = tokio::join!(collect_output(session, &id, path), send);
+    result?;
+    api.emit_container_event(&container, "extract-to-dir", &[("path", path)]);
     Ok(())
 }
 
@@ -189,8 +192,8 @@ pub async fn changes(State(api): State<Api>, Path(id): Path<String>) -> Result<J
     let container = find(&api, &id)?;
     api.check_details(&container)?;
     let changes = api.engine().changes(&container.id).await?;
-    let shown = changes
+    let entries = changes
         .iter()
         .map(|change| json!({"Path": change.path.to_string_lossy(), "Kind": change.kind as u8}));
-    Ok(Json(shown.collect()))
+    Ok(Json(entries.collect()))
 }

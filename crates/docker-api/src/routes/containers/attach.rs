@@ -8,10 +8,10 @@ use futures::{Stream, StreamExt, stream};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use swarm_api::detach_keys::DetachKeys;
-use swarm_containers::settings::Settings;
 use swarm_engine::{
     Attachment, ContainerState, Engine, LogOptions, LogStream, Output, SessionInput,
 };
+use swarm_standalone::host_config::Settings;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, split};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,23 +19,23 @@ use tokio_util::task::AbortOnDropHandle;
 use super::find;
 use crate::api::Api;
 use crate::error::{Error, Result};
-use crate::logs::Form;
+use crate::hijack::UpgradeRequest;
+use crate::logs::LogFormat;
 use crate::query::Query;
-use crate::upgraded::Wish;
 use crate::version::Version;
 
 /// Bytes of input that are passed on at once.
-const CHUNK: usize = 16 << 10;
+const STDIN_BUFFER_SIZE: usize = 16 << 10;
 
 /// What a client wants of a container's streams.
 #[derive(Clone)]
-struct Wanted {
+struct AttachOptions {
     stdin: bool,
     stdout: bool,
     stderr: bool,
-    form: Form,
+    framing: LogFormat,
     /// The keys that leave the container, if it has a terminal.
-    keys: Option<DetachKeys>,
+    detach_keys: Option<DetachKeys>,
 }
 
 /// Answers with the streams.
@@ -47,122 +47,123 @@ pub async fn attach(
     mut request: Request,
 ) -> Result<Response> {
     let container = find(&api, &id)?;
-    let (follow, with_past) = (query.flag("stream"), query.flag("logs"));
-    if !follow && !with_past {
+    let (follow, include_logs) = (query.flag("stream"), query.flag("logs"));
+    if !follow && !include_logs {
         return Err(Error::invalid("Either the stream or logs parameter must be true"));
     }
-    let has_terminal = container.spec().tty;
-    let keys = DetachKeys::parse(query.text("detachKeys"));
+    let has_tty = container.spec().tty;
+    let keys = DetachKeys::parse(query.get("detachKeys"));
     let keys = keys.map_err(|error| Error::invalid(error.to_string()))?;
-    let wanted = Wanted {
+    let options = AttachOptions {
         stdin: query.flag("stdin") && container.spec().stdin,
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
-        form: Form::new(has_terminal, version),
-        keys: has_terminal.then_some(keys),
+        framing: LogFormat::new(has_tty, version),
+        detach_keys: has_tty.then_some(keys),
     };
     // It listens before the client is answered, who may start the container then.
     let attachment = if follow { Some(api.engine().attach(&container.id).await?) } else { None };
-    let past = past(&api, &container, &wanted, with_past)?;
-    api.tell_of(&container, "attach", &[]);
-    match Wish::of(&mut request) {
+    let logs = log_frames(&api, &container, &options, include_logs)?;
+    api.emit_container_event(&container, "attach", &[]);
+    match UpgradeRequest::from_request(&mut request) {
         None => {
-            let frames = past.chain(stream::once(frames(attachment, wanted.clone())).flatten());
-            Ok(wanted.form.stream(api.stream(frames)))
+            let frames =
+                logs.chain(stream::once(output_frames(attachment, options.clone())).flatten());
+            Ok(options.framing.response_with_body(api.stream(frames)))
         }
-        Some(wish) => {
-            let content_type = wanted.form.content_type();
-            let conversation = Conversation { engine: api.engine().clone(), container, wanted };
-            Ok(wish.grant(content_type, |client| conversation.run(client, past, attachment)))
+        Some(upgrade) => {
+            let content_type = options.framing.content_type();
+            let session = AttachSession { engine: api.engine().clone(), container, options };
+            Ok(upgrade.accept(content_type, |client| session.run(client, logs, attachment)))
         }
     }
 }
 
 /// What the container has written.
-fn past(
+fn log_frames(
     api: &Api,
     container: &ContainerState,
-    wanted: &Wanted,
-    with_past: bool,
+    params: &AttachOptions,
+    include_logs: bool,
 ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
-    let (stdout, stderr) = (wanted.stdout && with_past, wanted.stderr && with_past);
+    let (stdout, stderr) = (params.stdout && include_logs, params.stderr && include_logs);
     let options = LogOptions { stdout, stderr, ..LogOptions::default() };
-    let (lines, form) = (api.engine().logs(&container.id, options)?, wanted.form);
+    let (lines, framing) = (api.engine().logs(&container.id, options)?, params.framing);
     Ok(lines.filter_map(move |line| {
-        let frame = line.ok().filter(|_| with_past).map(|line| {
+        let frame = line.ok().filter(|_| include_logs).map(|line| {
             let end: &[u8] = if line.partial { b"" } else { b"\n" };
-            frame(form, line.stream, &[&line.data, end])
+            encode_frame(framing, line.stream, &[&line.data, end])
         });
         std::future::ready(frame)
     }))
 }
 
-fn frame(form: Form, stream: LogStream, parts: &[&[u8]]) -> Bytes {
+fn encode_frame(framing: LogFormat, stream: LogStream, parts: &[&[u8]]) -> Bytes {
     let mut frame = Vec::new();
-    form.put(&mut frame, if stream == LogStream::Stderr { 2 } else { 1 }, parts);
+    framing.write_frame(&mut frame, if stream == LogStream::Stderr { 2 } else { 1 }, parts);
     frame.into()
 }
 
 /// What the container writes, once it runs.
-async fn frames(
+async fn output_frames(
     attachment: Option<Attachment>,
-    wanted: Wanted,
+    options: AttachOptions,
 ) -> impl Stream<Item = Bytes> + Send {
-    let started = match attachment {
+    let streams = match attachment {
         Some(attachment) => attachment.started().await,
         None => None,
     };
-    stream::unfold((started, wanted), |(mut started, wanted)| async move {
-        let (output, _) = started.as_mut()?;
-        let frame = wanted.next(output).await?;
-        Some((frame, (started, wanted)))
+    stream::unfold((streams, options), |(mut streams, options)| async move {
+        let (output, _) = streams.as_mut()?;
+        let frame = options.next_frame(output).await?;
+        Some((frame, (streams, options)))
     })
 }
 
-impl Wanted {
+impl AttachOptions {
     /// The next frame of a stream that the client wants.
-    async fn next(&self, output: &mut Output) -> Option<Bytes> {
+    async fn next_frame(&self, output: &mut Output) -> Option<Bytes> {
         loop {
             let (stream, bytes) = output.next().await?;
-            let is_wanted = if stream == LogStream::Stderr { self.stderr } else { self.stdout };
-            if is_wanted {
-                return Some(frame(self.form, stream, &[&bytes]));
+            let is_selected = if stream == LogStream::Stderr { self.stderr } else { self.stdout };
+            if is_selected {
+                return Some(encode_frame(self.framing, stream, &[&bytes]));
             }
         }
     }
 }
 
 /// A client who listens and may write.
-struct Conversation {
+struct AttachSession {
     engine: Engine,
     container: ContainerState,
-    wanted: Wanted,
+    options: AttachOptions,
 }
 
-impl Conversation {
+impl AttachSession {
     async fn run(
         self,
         client: TokioIo<Upgraded>,
-        past: impl Stream<Item = Bytes> + Send,
+        logs: impl Stream<Item = Bytes> + Send,
         attachment: Option<Attachment>,
     ) {
         let (reader, mut writer) = split(client);
-        let mut past = std::pin::pin!(past);
-        while let Some(frame) = past.next().await {
+        let mut logs = std::pin::pin!(logs);
+        while let Some(frame) = logs.next().await {
             if writer.write_all(&frame).await.is_err() {
                 return;
             }
         }
-        let started = match attachment {
+        let streams = match attachment {
             Some(attachment) => attachment.started().await,
             None => None,
         };
-        if let Some((mut output, input)) = started {
-            let left = CancellationToken::new();
-            let typing = self.pass_input(reader, input, left.clone());
-            let _typing = AbortOnDropHandle::new(tokio::spawn(typing));
+        if let Some((mut output, input)) = streams {
+            let detached = CancellationToken::new();
+            let input_task = self.forward_input(reader, input, detached.clone());
+            let _input_task = AbortOnDropHandle::new(tokio::spawn(input_task));
             while let Some(Some(frame)) =
-                left.run_until_cancelled(self.wanted.next(&mut output)).await
+                detached.run_until_cancelled(self.options.next_frame(&mut output)).await
             {
                 if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
                     return;
@@ -173,30 +174,30 @@ impl Conversation {
     }
 
     /// Passes on what the client sends. If nobody else is to write to the container, the end is that of its input too.
-    fn pass_input(
+    fn forward_input(
         &self,
         mut reader: ReadHalf<TokioIo<Upgraded>>,
         mut input: SessionInput,
-        left: CancellationToken,
+        detached: CancellationToken,
     ) -> impl Future<Output = ()> + Send + use<> {
         let (engine, id) = (self.engine.clone(), self.container.id.clone());
-        let Wanted { stdin, mut keys, .. } = self.wanted.clone();
-        let ends_input = stdin && Settings::of(&self.container).input_ends_with_client;
+        let AttachOptions { stdin, mut detach_keys, .. } = self.options.clone();
+        let stdin_once = stdin && Settings::from_container(&self.container).stdin_once;
         async move {
-            let mut buffer = vec![0; CHUNK];
+            let mut buffer = vec![0; STDIN_BUFFER_SIZE];
             while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-                let typed = &buffer[..count];
-                match &mut keys {
+                let data = &buffer[..count];
+                match &mut detach_keys {
                     _ if !stdin => {}
-                    None => input.write(typed).await,
-                    Some(keys) => match keys.pass(typed) {
-                        Some(passed) => input.write(&passed).await,
-                        None => return left.cancel(),
+                    None => input.write(data).await,
+                    Some(keys) => match keys.filter(data) {
+                        Some(filtered) => input.write(&filtered).await,
+                        None => return detached.cancel(),
                     },
                 }
             }
             input.close();
-            if ends_input {
+            if stdin_once {
                 // It fails if the container has ended.
                 let _ = engine.close_input(&id).await;
             }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::ser::{Serialize, Serializer};
-use swarm_containers::network::Ipv6Subnet;
-use swarm_containers::settings::Endpoint as Own;
+use swarm_standalone::host_config::Endpoint as EndpointConfig;
+use swarm_standalone::network::Ipv6Subnet;
 
 /// Networks by their names.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl Serialize for Networks {
 
 /// What is fixed of its addresses.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize)]
-struct Fixed {
+struct IpamConfig {
     #[serde(rename = "IPv4Address", skip_serializing_if = "Option::is_none")]
     address: Option<Ipv4Addr>,
     #[serde(rename = "IPv6Address", skip_serializing_if = "Option::is_none")]
@@ -33,7 +33,7 @@ struct Fixed {
 #[serde(rename_all = "PascalCase")]
 pub struct Endpoint {
     #[serde(rename = "IPAMConfig")]
-    fixed: Option<Fixed>,
+    ipam_config: Option<IpamConfig>,
     links: Option<Vec<String>>,
     aliases: Option<Vec<String>>,
     mac_address: String,
@@ -55,7 +55,7 @@ pub struct Endpoint {
     #[serde(rename = "GlobalIPv6PrefixLen")]
     prefix6: u8,
     #[serde(rename = "DNSNames")]
-    names: Option<Vec<String>>,
+    dns_names: Option<Vec<String>>,
 }
 
 impl Endpoint {
@@ -69,43 +69,46 @@ impl Endpoint {
     }
 
     /// The addresses that it has now.
-    pub fn at(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
+    pub fn with_address(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
         self.prefix = prefix.unwrap_or(0);
         match address {
             Some(address) => {
                 self.address = address.to_string();
-                self.mac_address = mac(address);
+                self.mac_address = mac_from_ip(address);
             }
             None => self.id = String::new(),
         }
         self
     }
 
-    pub fn through(mut self, gateway: Option<Ipv4Addr>) -> Self {
+    pub fn with_gateway(mut self, gateway: Option<Ipv4Addr>) -> Self {
         self.gateway = gateway.map(|gateway| gateway.to_string()).unwrap_or_default();
         self
     }
 
     /// The address that it always has.
-    pub fn fixed(mut self, address: Option<Ipv4Addr>) -> Self {
-        self.fixed = address.map(|_| Fixed { address, ..Fixed::default() });
+    pub fn with_static_ip(mut self, address: Option<Ipv4Addr>) -> Self {
+        self.ipam_config = address.map(|_| IpamConfig { address, ..IpamConfig::default() });
         self
     }
 
     /// Everything that a user has asked for.
-    pub fn asked(mut self, own: &Own) -> Self {
-        let fixed =
-            Fixed { address: own.fixed, address6: own.fixed6, link_local: own.link_local.clone() };
-        self.fixed = Some(fixed).filter(|fixed| *fixed != Fixed::default());
-        self.driver_opts = Some(own.options.clone()).filter(|options| !options.is_empty());
-        if let Some(mac) = own.mac {
+    pub fn with_config(mut self, config: &EndpointConfig) -> Self {
+        let ipam = IpamConfig {
+            address: config.static_ipv4,
+            address6: config.static_ipv6,
+            link_local: config.link_local.clone(),
+        };
+        self.ipam_config = Some(ipam).filter(|ipam| *ipam != IpamConfig::default());
+        self.driver_opts = Some(config.options.clone()).filter(|options| !options.is_empty());
+        if let Some(mac) = config.mac {
             self.mac_address = mac.map(|byte| format!("{byte:02x}")).join(":");
         }
-        self.linked(&own.links)
+        self.with_links(&config.links)
     }
 
     /// The IPv6 address that it has now, in which subnet, and the gateway there.
-    pub fn at6(mut self, address: Option<Ipv6Addr>, subnet: Option<Ipv6Subnet>) -> Self {
+    pub fn with_address6(mut self, address: Option<Ipv6Addr>, subnet: Option<Ipv6Subnet>) -> Self {
         if let (Some(address), Some(Ipv6Subnet { subnet, gateway })) = (address, subnet) {
             self.address6 = address.to_string();
             self.prefix6 = subnet.prefix_len();
@@ -114,22 +117,23 @@ impl Endpoint {
         self
     }
 
-    fn linked(mut self, links: &[(String, String)]) -> Self {
-        let shown = links.iter().map(|(other, name)| format!("{other}:{name}")).collect::<Vec<_>>();
-        self.links = Some(shown).filter(|links| !links.is_empty());
+    fn with_links(mut self, links: &[(String, String)]) -> Self {
+        let formatted =
+            links.iter().map(|(other, name)| format!("{other}:{name}")).collect::<Vec<_>>();
+        self.links = Some(formatted).filter(|links| !links.is_empty());
         self
     }
 
     /// The names that it was given, and all by which others find it.
-    pub fn known_as(mut self, aliases: &[String], names: &[String]) -> Self {
-        let set = |names: &[String]| Some(names.to_vec()).filter(|names| !names.is_empty());
-        (self.aliases, self.names) = (set(aliases), set(names));
+    pub fn with_names(mut self, aliases: &[String], names: &[String]) -> Self {
+        let non_empty = |names: &[String]| Some(names.to_vec()).filter(|names| !names.is_empty());
+        (self.aliases, self.dns_names) = (non_empty(aliases), non_empty(names));
         self
     }
 }
 
 /// Hardware addresses follow from the others.
-pub fn mac(address: Ipv4Addr) -> String {
+pub fn mac_from_ip(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
     format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }
@@ -141,16 +145,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_are_an_object_by_name_with_all_of_docker_s_keys() {
+    fn networks_serialize_by_name_with_all_docker_keys() {
         let address = Some(Ipv4Addr::new(172, 17, 0, 2));
-        let endpoint = Endpoint::new("n", "c").at(address, Some(16)).known_as(&[], &["a".into()]);
-        let shown = json!(Networks(vec![("bridge".into(), endpoint)]));
-        let shown = &shown["bridge"];
-        assert_eq!(shown.as_object().unwrap().len(), 15);
+        let endpoint =
+            Endpoint::new("n", "c").with_address(address, Some(16)).with_names(&[], &["a".into()]);
+        let value = json!(Networks(vec![("bridge".into(), endpoint)]));
+        let value = &value["bridge"];
+        assert_eq!(value.as_object().unwrap().len(), 15);
         assert_eq!(
-            (&shown["MacAddress"], &shown["Aliases"]),
+            (&value["MacAddress"], &value["Aliases"]),
             (&json!("02:42:ac:11:00:02"), &json!(null))
         );
-        assert_eq!((&shown["DNSNames"], &shown["DriverOpts"]), (&json!(["a"]), &json!(null)));
+        assert_eq!((&value["DNSNames"], &value["DriverOpts"]), (&json!(["a"]), &json!(null)));
     }
 }

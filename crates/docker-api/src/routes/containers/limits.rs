@@ -9,48 +9,49 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 
 /// A hundredth of a CPU: the kernel knows no smaller part.
-const CPU_LEAST: u64 = 10_000_000;
-const CPU: u64 = 1_000_000_000;
+const MIN_NANO_CPUS: u64 = 10_000_000;
+const NANOS_PER_CPU: u64 = 1_000_000_000;
 
 /// Checks the limits, and returns warnings.
-pub fn check(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
-    let described = (api.facts().describe)().resources.unwrap_or_default();
-    let cpus = u64::try_from(described.nano_cpus).unwrap_or(0) / CPU;
-    check_cpus(limits, cpus)?;
+pub fn validate(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
+    let host = (api.system_info().describe)().resources.unwrap_or_default();
+    let cpus = u64::try_from(host.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
+    validate_cpus(limits, cpus)?;
     let mut warnings = Vec::new();
-    let mut drop = |what: &str| {
-        warnings.push(format!("Your kernel does not support {what}. It was discarded."));
+    let mut warn_discarded = |feature: &str| {
+        warnings.push(format!("Your kernel does not support {feature}. It was discarded."));
     };
-    if limits.swappiness.is_some() && !cgroup::knows_swappiness() {
+    if limits.swappiness.is_some() && !cgroup::supports_swappiness() {
         limits.swappiness = None;
-        drop("memory swappiness of single containers");
+        warn_discarded("memory swappiness of single containers");
     }
-    if limits.blkio_weight.is_some() && !cgroup::weighs_disks() {
+    if limits.blkio_weight.is_some() && !cgroup::supports_io_weight() {
         limits.blkio_weight = None;
-        drop("Block I/O weight");
+        warn_discarded("Block I/O weight");
     }
     Ok(warnings)
 }
 
 /// A host that does not know its number of `cpus` has 0, and refuses none.
-fn check_cpus(limits: &Resources, cpus: u64) -> Result<()> {
+fn validate_cpus(limits: &Resources, cpus: u64) -> Result<()> {
     if cpus == 0 {
         return Ok(());
     }
-    let is_possible = |asked| (CPU_LEAST..=cpus.saturating_mul(CPU)).contains(&asked);
-    if limits.nano_cpus.is_some_and(|asked| !is_possible(asked)) {
+    let in_range =
+        |requested| (MIN_NANO_CPUS..=cpus.saturating_mul(NANOS_PER_CPU)).contains(&requested);
+    if limits.nano_cpus.is_some_and(|requested| !in_range(requested)) {
         return Err(Error::invalid(format!(
             "range of CPUs is from 0.01 to {cpus}.00, as there are only {cpus} CPUs available"
         )));
     }
     let Some(text) = &limits.cpuset_cpus else { return Ok(()) };
-    let asked = cpuset(text);
-    let asked =
-        asked.ok_or_else(|| Error::invalid(format!("Invalid value {text} for cpuset cpus")))?;
+    let requested = parse_cpuset(text);
+    let requested =
+        requested.ok_or_else(|| Error::invalid(format!("Invalid value {text} for cpuset cpus")))?;
     let online = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default();
     let online = online.trim();
-    match cpuset(online) {
-        Some(known) if !asked.is_subset(&known) => Err(Error::invalid(format!(
+    match parse_cpuset(online) {
+        Some(available) if !requested.is_subset(&available) => Err(Error::invalid(format!(
             "Requested CPUs are not available - requested {text}, available: {online}"
         ))),
         _ => Ok(()),
@@ -58,17 +59,17 @@ fn check_cpus(limits: &Resources, cpus: u64) -> Result<()> {
 }
 
 /// Reads a list of CPUs such as `0-2,4`. `None` if it is none.
-fn cpuset(text: &str) -> Option<BTreeSet<u16>> {
-    let mut all = BTreeSet::new();
+fn parse_cpuset(text: &str) -> Option<BTreeSet<u16>> {
+    let mut cpus = BTreeSet::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let (first, last) = (first.trim().parse::<u16>().ok()?, last.trim().parse().ok()?);
         if first > last {
             return None;
         }
-        all.extend(first..=last);
+        cpus.extend(first..=last);
     }
-    Some(all)
+    Some(cpus)
 }
 
 #[cfg(test)]
@@ -76,19 +77,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_cpus_than_the_host_has_are_refused_in_docker_s_words() {
-        let said = |nano_cpus, cpuset: Option<&str>| {
+    fn rejects_unavailable_cpus_with_docker_messages() {
+        let error_for = |nano_cpus, cpuset: Option<&str>| {
             let cpuset_cpus = cpuset.map(str::to_owned);
             let limits = Resources { nano_cpus, cpuset_cpus, ..Resources::default() };
-            check_cpus(&limits, 2).err().map(|error| error.message)
+            validate_cpus(&limits, 2).err().map(|error| error.message)
         };
         let range = "range of CPUs is from 0.01 to 2.00, as there are only 2 CPUs available";
-        for asked in [1_000_000, 2_000_000_001] {
-            assert_eq!(said(Some(asked), None).as_deref(), Some(range));
+        for nano_cpus in [1_000_000, 2_000_000_001] {
+            assert_eq!(error_for(Some(nano_cpus), None).as_deref(), Some(range));
         }
-        assert_eq!(said(Some(CPU_LEAST), Some("0")), None);
-        let missing = said(None, Some("0,9999")).unwrap();
+        assert_eq!(error_for(Some(MIN_NANO_CPUS), Some("0")), None);
+        let missing = error_for(None, Some("0,9999")).unwrap();
         assert!(missing.starts_with("Requested CPUs are not available - requested 0,9999"));
-        assert!(said(None, Some("1-0")).unwrap().starts_with("Invalid value 1-0"));
+        assert!(error_for(None, Some("1-0")).unwrap().starts_with("Invalid value 1-0"));
     }
 }

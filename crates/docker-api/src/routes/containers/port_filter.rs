@@ -10,16 +10,16 @@ pub struct PortFilter(Vec<(RangeInclusive<u32>, String)>);
 
 impl PortFilter {
     /// Reads the values of the filter `key`.
-    pub fn read(key: &str, values: &[String]) -> Result<Self> {
-        let one = |text: &String| {
-            parse(text).ok_or_else(|| {
+    pub fn parse(key: &str, values: &[String]) -> Result<Self> {
+        let parse_value = |text: &String| {
+            parse_range(text).ok_or_else(|| {
                 Error::invalid(format!(
                     "invalid filter '{key}={text}': want PORT, FIRST-LAST or one of them with \
                      /tcp, /udp or /sctp"
                 ))
             })
         };
-        values.iter().map(one).collect::<Result<_>>().map(Self)
+        values.iter().map(parse_value).collect::<Result<_>>().map(Self)
     }
 
     /// Whether there is no such filter.
@@ -28,24 +28,24 @@ impl PortFilter {
     }
 
     /// Whether a port is among them.
-    pub fn has(&self, port: u32, protocol: &str) -> bool {
-        self.0.iter().any(|(range, wanted)| range.contains(&port) && wanted == protocol)
+    pub fn matches(&self, port: u32, protocol: &str) -> bool {
+        self.0.iter().any(|(range, proto)| range.contains(&port) && proto == protocol)
     }
 
     /// The same for a port as `80/tcp`.
-    pub fn has_name(&self, name: &str) -> bool {
+    pub fn matches_name(&self, name: &str) -> bool {
         let port = name.split_once('/').and_then(|(port, kind)| Some((port.parse().ok()?, kind)));
-        port.is_some_and(|(port, kind)| self.has(port, kind))
+        port.is_some_and(|(port, kind)| self.matches(port, kind))
     }
 }
 
-fn parse(text: &str) -> Option<(RangeInclusive<u32>, String)> {
+fn parse_range(text: &str) -> Option<(RangeInclusive<u32>, String)> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     let range = u32::from(first.parse::<u16>().ok()?)..=u32::from(last.parse::<u16>().ok()?);
-    let is_known = matches!(protocol.as_str(), "tcp" | "udp" | "sctp");
-    (is_known && !range.is_empty()).then_some((range, protocol))
+    let is_supported = matches!(protocol.as_str(), "tcp" | "udp" | "sctp");
+    (is_supported && !range.is_empty()).then_some((range, protocol))
 }
 
 #[cfg(test)]
@@ -53,12 +53,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_has_ports_ranges_and_protocols() {
-        let filter = |text: &str| PortFilter::read("publish", &[text.to_owned()]);
+    fn matches_ports_ranges_and_protocols() {
+        let filter = |text: &str| PortFilter::parse("publish", &[text.to_owned()]);
         let plain = filter("80").unwrap();
-        assert!(plain.has(80, "tcp") && !plain.has(80, "udp") && !plain.has(81, "tcp"));
+        assert!(plain.matches(80, "tcp") && !plain.matches(80, "udp") && !plain.matches(81, "tcp"));
         let range = filter("8000-8080/UDP").unwrap();
-        assert!(range.has_name("8080/udp") && !range.has_name("8081/udp"));
+        assert!(range.matches_name("8080/udp") && !range.matches_name("8081/udp"));
         for bad in ["", "x", "80/", "80/icmp", "90-80", "70000", "-1"] {
             assert!(filter(bad).is_err(), "{bad}");
         }

@@ -15,25 +15,27 @@ pub struct Sizes(HashMap<String, Size>);
 #[derive(Debug)]
 pub struct Size {
     /// What the container has written.
-    pub own: u64,
+    pub writable: u64,
     image: u64,
 }
 
 impl Size {
     /// With its image.
     pub fn total(&self) -> u64 {
-        self.own + self.image
+        self.writable + self.image
     }
 }
 
 impl Sizes {
     /// Measures `containers`. One that was removed meanwhile has no size.
-    pub async fn of(api: &Api, containers: &[ContainerState]) -> Self {
+    pub async fn measure(api: &Api, containers: &[ContainerState]) -> Self {
         let mut sizes = HashMap::new();
         for container in containers {
-            let Ok(own) = api.engine().written(&container.id).await else { continue };
+            let Ok(writable) = api.engine().writable_layer_size(&container.id).await else {
+                continue;
+            };
             let image = api.engine().images().get(&container.image_id).await;
-            let size = Size { own, image: image.map_or(0, |image| image.size) };
+            let size = Size { writable, image: image.map_or(0, |image| image.size) };
             sizes.insert(container.id.clone(), size);
         }
         Self(sizes)
@@ -45,11 +47,11 @@ impl Sizes {
     }
 
     /// Adds the size of `container` to what is shown of it, if it was measured.
-    pub fn add(&self, container: &ContainerState, mut shown: Value) -> Value {
+    pub fn add_to_response(&self, container: &ContainerState, mut response: Value) -> Value {
         if let Some(size) = self.get(container) {
-            shown["SizeRw"] = size.own.into();
-            shown["SizeRootFs"] = size.total().into();
+            response["SizeRw"] = size.writable.into();
+            response["SizeRootFs"] = size.total().into();
         }
-        shown
+        response
     }
 }

@@ -19,18 +19,18 @@ pub async fn wait(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Response> {
-    let condition = match query.text("condition") {
+    let condition = match query.get("condition") {
         "" | "not-running" => Condition::NotRunning,
-        "next-exit" => Condition::NextEnd,
+        "next-exit" => Condition::NextExit,
         "removed" => Condition::Removed,
         other => return Err(Error::invalid(format!("invalid condition: \"{other}\""))),
     };
     // From now on, whenever the client reads the answer.
-    let end = api.engine().end(&find(&api, &id)?.id, condition)?;
-    let answer = stream::once(async move {
-        let status = end.await;
+    let exit = api.engine().wait_for(&find(&api, &id)?.id, condition)?;
+    let body = stream::once(async move {
+        let status = exit.await;
         let error = status.error.map(|message| json!({ "Message": message }));
         Bytes::from(format!("{}\n", json!({ "StatusCode": status.code, "Error": error })))
     });
-    Ok(([(CONTENT_TYPE, "application/json")], api.stream(answer)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], api.stream(body)).into_response())
 }

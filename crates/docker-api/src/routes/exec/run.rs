@@ -18,122 +18,124 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::api::Api;
 use crate::error::Result;
 use crate::execs::Exec;
-use crate::logs::Form;
-use crate::upgraded::Wish;
+use crate::hijack::UpgradeRequest;
+use crate::logs::LogFormat;
 
 /// Bytes of input that are passed on at once.
-const CHUNK: usize = 16 << 10;
+const STDIN_BUFFER_SIZE: usize = 16 << 10;
 /// Exit code of a command that could not be started, whatever the reason, as clients of Docker know it.
-const NOT_STARTED: i32 = 126;
+const EXIT_START_FAILED: i32 = 126;
 /// Exit code of a command whose client has gone: that of a process that a closed terminal ends.
-const HUNG_UP: i32 = 129;
+const EXIT_SIGHUP: i32 = 129;
 
-async fn open(
+async fn open_session(
     api: &Api,
     exec: &Exec,
     size: TerminalSize,
     detached: bool,
 ) -> Result<(Session, SessionInput), EngineError> {
-    let wanted = &exec.wanted;
+    let config = &exec.config;
     let streams = Streams {
-        terminal: wanted.has_terminal.then_some(size),
-        stdin: wanted.stdin && !detached,
+        terminal: config.has_terminal.then_some(size),
+        stdin: config.stdin && !detached,
         detached,
     };
-    let opened =
-        api.engine().open_session(&wanted.container, wanted.command.clone(), streams).await;
-    match &opened {
-        Ok((_, input)) => exec.has(input.terminal.clone()),
-        Err(_) => exec.end(NOT_STARTED),
+    let result =
+        api.engine().open_session(&config.container, config.command.clone(), streams).await;
+    match &result {
+        Ok((_, input)) => exec.set_terminal(input.terminal.clone()),
+        Err(_) => exec.finish(EXIT_START_FAILED),
     }
-    opened
+    result
 }
 
 /// Starts the command, and waits for its end in the background.
-pub async fn detached(api: &Api, exec: Arc<Exec>, size: TerminalSize) -> Result<()> {
-    exec.begin()?;
-    let (session, _) = open(api, &exec, size, true).await?;
-    tokio::spawn(follow(session, exec));
+pub async fn start_detached(api: &Api, exec: Arc<Exec>, size: TerminalSize) -> Result<()> {
+    exec.start()?;
+    let (session, _) = open_session(api, &exec, size, true).await?;
+    tokio::spawn(wait_for_exit(session, exec));
     Ok(())
 }
 
 /// Notes the exit code of a command that nobody listens to.
-async fn follow(mut session: Session, exec: Arc<Exec>) {
+async fn wait_for_exit(mut session: Session, exec: Arc<Exec>) {
     let code = loop {
         match session.next().await {
             Ok(SessionEvent::Output(..)) => {}
-            Ok(SessionEvent::Ended(status)) => break status.code,
-            Err(_) => break HUNG_UP,
+            Ok(SessionEvent::Exited(status)) => break status.code,
+            Err(_) => break EXIT_SIGHUP,
         }
     };
-    exec.end(code);
+    exec.finish(code);
 }
 
 /// Starts the command, and answers with its streams. Clients that ask for no upgrade get its output alone.
-pub async fn attached(
+pub async fn start_attached(
     api: &Api,
     exec: Arc<Exec>,
     size: TerminalSize,
-    form: Form,
-    wish: Option<Wish>,
+    framing: LogFormat,
+    upgrade: Option<UpgradeRequest>,
 ) -> Result<Response> {
-    exec.begin()?;
-    let Some(wish) = wish else {
-        let session = open(api, &exec, size, !listens(&exec)).await?.0;
-        let pieces = stream::unfold(Output { session, exec, form }, |mut output| async move {
-            let piece = output.next().await?;
-            Some((piece, output))
+    exec.start()?;
+    let Some(upgrade) = upgrade else {
+        let session = open_session(api, &exec, size, !has_attached_streams(&exec)).await?.0;
+        let frames = stream::unfold(Output { session, exec, framing }, |mut output| async move {
+            let frame = output.next().await?;
+            Some((frame, output))
         });
-        return Ok(form.stream(api.stream(pieces)));
+        return Ok(framing.response_with_body(api.stream(frames)));
     };
-    let (api, mut begun) = (api.clone(), Begun(Some(exec)));
+    let (api, mut guard) = (api.clone(), StartedExec(Some(exec)));
     // Docker's Python library loses what comes together with the answer's head: the command starts after it.
-    Ok(wish.grant(form.content_type(), move |client| async move {
-        let Some(exec) = begun.0.take() else { return };
-        match open(&api, &exec, size, !listens(&exec)).await {
-            Ok((session, input)) => converse(client, Output { session, exec, form }, input).await,
-            Err(error) => refuse(client, form, &error).await,
+    Ok(upgrade.accept(framing.content_type(), move |client| async move {
+        let Some(exec) = guard.0.take() else { return };
+        match open_session(&api, &exec, size, !has_attached_streams(&exec)).await {
+            Ok((session, input)) => {
+                forward_streams(client, Output { session, exec, framing }, input).await
+            }
+            Err(error) => send_error(client, framing, &error).await,
         }
     }))
 }
 
 /// Starts the command, and answers with its streams if it runs.
-pub async fn started(
+pub async fn start_then_attach(
     api: &Api,
     exec: Arc<Exec>,
     size: TerminalSize,
-    form: Form,
-    wish: Wish,
+    framing: LogFormat,
+    upgrade: UpgradeRequest,
 ) -> Result<Response> {
-    exec.begin()?;
-    let (session, input) = open(api, &exec, size, !listens(&exec)).await?;
-    let mut begun = Begun(Some(exec));
-    Ok(wish.grant(form.content_type(), move |client| async move {
-        let Some(exec) = begun.0.take() else { return };
-        converse(client, Output { session, exec, form }, input).await;
+    exec.start()?;
+    let (session, input) = open_session(api, &exec, size, !has_attached_streams(&exec)).await?;
+    let mut guard = StartedExec(Some(exec));
+    Ok(upgrade.accept(framing.content_type(), move |client| async move {
+        let Some(exec) = guard.0.take() else { return };
+        forward_streams(client, Output { session, exec, framing }, input).await;
     }))
 }
 
-fn listens(exec: &Exec) -> bool {
-    exec.wanted.stdout || exec.wanted.stderr || exec.wanted.stdin
+fn has_attached_streams(exec: &Exec) -> bool {
+    exec.config.stdout || exec.config.stderr || exec.config.stdin
 }
 
 /// A command that was begun for a client whose connection is not ready yet. Without one it has ended.
-struct Begun(Option<Arc<Exec>>);
+struct StartedExec(Option<Arc<Exec>>);
 
-impl Drop for Begun {
+impl Drop for StartedExec {
     fn drop(&mut self) {
         if let Some(exec) = self.0.take() {
-            exec.end(HUNG_UP);
+            exec.finish(EXIT_SIGHUP);
         }
     }
 }
 
 /// Says on the stream why there is none: clients show what comes there, and of another answer only its status.
-async fn refuse(mut client: TokioIo<Upgraded>, form: Form, error: &EngineError) {
-    let mut text = Vec::new();
-    form.put(&mut text, 1, &[error.to_string().as_bytes(), b"\r\n"]);
-    let _ = client.write_all(&text).await;
+async fn send_error(mut client: TokioIo<Upgraded>, framing: LogFormat, error: &EngineError) {
+    let mut frame = Vec::new();
+    framing.write_frame(&mut frame, 1, &[error.to_string().as_bytes(), b"\r\n"]);
+    let _ = client.write_all(&frame).await;
     let _ = client.shutdown().await;
 }
 
@@ -141,7 +143,7 @@ async fn refuse(mut client: TokioIo<Upgraded>, form: Form, error: &EngineError) 
 struct Output {
     session: Session,
     exec: Arc<Exec>,
-    form: Form,
+    framing: LogFormat,
 }
 
 impl Output {
@@ -151,22 +153,22 @@ impl Output {
             let (stream, bytes) = match self.session.next().await {
                 Ok(SessionEvent::Output(LogStream::Stderr, bytes)) => (2, bytes),
                 Ok(SessionEvent::Output(_, bytes)) => (1, bytes),
-                Ok(SessionEvent::Ended(status)) => {
-                    self.exec.end(status.code);
+                Ok(SessionEvent::Exited(status)) => {
+                    self.exec.finish(status.code);
                     return None;
                 }
                 Err(_) => {
-                    self.exec.end(HUNG_UP);
+                    self.exec.finish(EXIT_SIGHUP);
                     return None;
                 }
             };
-            let wanted = &self.exec.wanted;
-            if wanted.has_terminal
-                || (stream == 1 && wanted.stdout)
-                || (stream == 2 && wanted.stderr)
+            let config = &self.exec.config;
+            if config.has_terminal
+                || (stream == 1 && config.stdout)
+                || (stream == 2 && config.stderr)
             {
                 let mut frame = Vec::new();
-                self.form.put(&mut frame, stream, &[&bytes]);
+                self.framing.write_frame(&mut frame, stream, &[&bytes]);
                 return Some(frame.into());
             }
         }
@@ -174,29 +176,30 @@ impl Output {
 }
 
 /// Passes everything on until the command has ended, or its client has gone or left it.
-async fn converse(client: TokioIo<Upgraded>, mut output: Output, input: SessionInput) {
+async fn forward_streams(client: TokioIo<Upgraded>, mut output: Output, input: SessionInput) {
     let (reader, mut writer) = split(client);
-    let (let_go, gone) = (CancellationToken::new(), CancellationToken::new());
-    let wanted = &output.exec.wanted;
-    let keys = (wanted.has_terminal && wanted.stdin).then(|| wanted.keys.clone());
-    let typing = tokio::spawn(pass_input(reader, input, keys, let_go.clone(), gone.clone()));
-    let _typing = AbortOnDropHandle::new(typing);
+    let (detached, disconnected) = (CancellationToken::new(), CancellationToken::new());
+    let config = &output.exec.config;
+    let keys = (config.has_terminal && config.stdin).then(|| config.keys.clone());
+    let input_task =
+        tokio::spawn(forward_input(reader, input, keys, detached.clone(), disconnected.clone()));
+    let _input_task = AbortOnDropHandle::new(input_task);
     loop {
         let frame = tokio::select! {
             frame = output.next() => frame,
-            () = gone.cancelled() => {
-                output.exec.end(HUNG_UP);
+            () = disconnected.cancelled() => {
+                output.exec.finish(EXIT_SIGHUP);
                 return;
             }
-            () = let_go.cancelled() => {
+            () = detached.cancelled() => {
                 output.session.detach().await;
                 let _ = writer.shutdown().await;
-                return follow(output.session, output.exec).await;
+                return wait_for_exit(output.session, output.exec).await;
             }
         };
         let Some(frame) = frame else { break };
         if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
-            output.exec.end(HUNG_UP);
+            output.exec.finish(EXIT_SIGHUP);
             return;
         }
     }
@@ -205,16 +208,16 @@ async fn converse(client: TokioIo<Upgraded>, mut output: Output, input: SessionI
 
 /// Passes on what the client sends. Its end is only that of the input: clients without one send it at once. A client whose
 /// connection breaks off, then or later, is `gone`.
-async fn pass_input(
+async fn forward_input(
     mut reader: ReadHalf<TokioIo<Upgraded>>,
     input: SessionInput,
     mut keys: Option<DetachKeys>,
-    let_go: CancellationToken,
-    gone: CancellationToken,
+    detached: CancellationToken,
+    disconnected: CancellationToken,
 ) {
-    let (mut buffer, mut input) = (vec![0; CHUNK], Some(input));
+    let (mut buffer, mut input) = (vec![0; STDIN_BUFFER_SIZE], Some(input));
     loop {
-        let typed = match reader.read(&mut buffer).await {
+        let data = match reader.read(&mut buffer).await {
             Ok(0) => match input.take() {
                 Some(mut input) => {
                     input.close();
@@ -224,16 +227,16 @@ async fn pass_input(
                 None => return,
             },
             Ok(count) => &buffer[..count],
-            Err(_) => return gone.cancel(),
+            Err(_) => return disconnected.cancel(),
         };
-        let passed = match &mut keys {
-            None => Some(typed.to_vec()),
-            Some(keys) => keys.pass(typed),
+        let filtered = match &mut keys {
+            None => Some(data.to_vec()),
+            Some(keys) => keys.filter(data),
         };
-        match (passed, &mut input) {
-            (Some(passed), Some(input)) => input.write(&passed).await,
+        match (filtered, &mut input) {
+            (Some(filtered), Some(input)) => input.write(&filtered).await,
             (Some(_), None) => {}
-            (None, _) => return let_go.cancel(),
+            (None, _) => return detached.cancel(),
         }
     }
 }

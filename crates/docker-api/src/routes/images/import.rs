@@ -5,38 +5,39 @@ use axum::response::Response;
 use serde_json::json;
 use swarm_engine::image::{NewImage, Origin};
 
-use super::{lines, named, now, platform, tell, upload};
+use super::{emit_event, join_reference, json_progress, now_rfc3339, platform_param, upload};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
 /// What Docker says of an image that does not come with a message.
-const MESSAGE: &str = "Imported from -";
+const DEFAULT_COMMENT: &str = "Imported from -";
 
 pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
-    let (new, images) = (wanted(query), api.engine().images().clone());
-    let own = api.clone();
-    lines::answer(api, |lines| async move {
+    let (new_image, images) = (parse_options(query), api.engine().images().clone());
+    let task_api = api.clone();
+    json_progress::respond(api, |lines| async move {
         // Also if it is refused, the body is read first: most clients look for an answer only then.
-        let import = async |archive| Ok::<_, Error>(images.import_stream(archive, new?).await?);
-        let image = upload::take(body, |_| (), import).await?;
-        tell(&own, "import", &image.id, &image.id);
-        lines.say(json!({ "status": image.id })).await;
+        let import =
+            async |archive| Ok::<_, Error>(images.import_stream(archive, new_image?).await?);
+        let image = upload::receive(body, |_| (), import).await?;
+        emit_event(&task_api, "import", &image.id, &image.id);
+        lines.send(json!({ "status": image.id })).await;
         Ok(())
     })
     .await
 }
 
-fn wanted(query: &Query) -> Result<NewImage> {
-    let (repository, message) = (query.text("repo"), query.text("message"));
-    let comment = if message.is_empty() { MESSAGE } else { message }.to_owned();
-    let mut new = NewImage {
-        name: (!repository.is_empty()).then(|| named(repository, query.text("tag"))),
+fn parse_options(query: &Query) -> Result<NewImage> {
+    let (repository, message) = (query.get("repo"), query.get("message"));
+    let comment = if message.is_empty() { DEFAULT_COMMENT } else { message }.to_owned();
+    let mut new_image = NewImage {
+        name: (!repository.is_empty()).then(|| join_reference(repository, query.get("tag"))),
         origin: Origin { comment, ..Origin::default() },
-        created: Some(now()),
-        platform: platform(query)?,
+        created: Some(now_rfc3339()),
+        platform: platform_param(query)?,
         ..NewImage::default()
     };
-    new.config.change(&query.texts("changes"))?;
-    Ok(new)
+    new_image.config.apply_changes(&query.get_all("changes"))?;
+    Ok(new_image)
 }

@@ -8,99 +8,104 @@ use parking_lot::Mutex;
 use serde_json::json;
 use swarm_engine::image::{Image, PullOptions, PullProgress, PullStep, Reference};
 
-use super::lines::{self, Lines};
-use super::{credentials, named, platform, tell};
+use super::json_progress::{self, ProgressWriter};
+use super::{credentials, emit_event, join_reference, platform_param};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
-use crate::routes::events::untagged;
+use crate::routes::events::strip_tag;
 
 /// Letters of a digest that people are shown.
-const SHORT: usize = 12;
+const SHORT_DIGEST_LEN: usize = 12;
 
 pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Response> {
-    let name = named(query.text("fromImage"), query.text("tag"));
-    let platform = platform(query)?;
+    let name = join_reference(query.get("fromImage"), query.get("tag"));
+    let platform = platform_param(query)?;
     let reference = Reference::parse(&name)?;
-    if untagged(&name) == name {
-        return Err(Error::not_built("pulling all tags of an image"));
+    if strip_tag(&name) == name {
+        return Err(Error::unsupported("pulling all tags of an image"));
     }
     let auth = credentials(headers, &name)?;
-    let (own, images) = (api.clone(), api.engine().images().clone());
-    lines::answer(api, |lines| async move {
-        let before = images.get(&name).await.ok();
-        let steps = Steps { lines: lines.clone(), reference, begun: Mutex::default() };
+    let (task_api, images) = (api.clone(), api.engine().images().clone());
+    json_progress::respond(api, |lines| async move {
+        let previous = images.get(&name).await.ok();
+        let reporter =
+            PullReporter { lines: lines.clone(), reference, reported_layers: Mutex::default() };
         let options = PullOptions { platform, auth, ..PullOptions::default() };
-        let image = images.pull(&name, options, |step| steps.note(&step)).await?;
-        steps.end();
-        let reference = &steps.reference;
-        tell(&own, "pull", &reference.familiar(), &reference.familiar_name());
-        if let Some(digest) = digest(&image, before.as_ref(), &steps.reference) {
-            lines.say(json!({ "status": format!("Digest: {digest}") })).await;
+        let image = images.pull(&name, options, |step| reporter.report(&step)).await?;
+        reporter.finish();
+        let reference = &reporter.reference;
+        emit_event(&task_api, "pull", &reference.familiar(), &reference.familiar_name());
+        if let Some(digest) = pulled_digest(&image, previous.as_ref(), &reporter.reference) {
+            lines.send(json!({ "status": format!("Digest: {digest}") })).await;
         }
-        let is_new = before.is_none_or(|before| before.id != image.id);
-        let what = if is_new { "Downloaded newer image" } else { "Image is up to date" };
-        let text = format!("Status: {what} for {}", steps.reference);
-        lines.say(json!({ "status": text })).await;
+        let is_new = previous.is_none_or(|previous| previous.id != image.id);
+        let outcome = if is_new { "Downloaded newer image" } else { "Image is up to date" };
+        let text = format!("Status: {outcome} for {}", reporter.reference);
+        lines.send(json!({ "status": text })).await;
         Ok(())
     })
     .await
 }
 
 /// The digest that the name stands for. An image may have been pulled by others before.
-fn digest<'i>(image: &'i Image, before: Option<&Image>, reference: &Reference) -> Option<&'i str> {
-    let known = before.map_or(&[][..], |before| &before.repo_digests);
+fn pulled_digest<'i>(
+    image: &'i Image,
+    previous: Option<&Image>,
+    reference: &Reference,
+) -> Option<&'i str> {
+    let existing = previous.map_or(&[][..], |previous| &previous.repo_digests);
     let mut digests: Vec<&String> = image.repo_digests.iter().collect();
-    digests.sort_by_key(|name| known.contains(name));
+    digests.sort_by_key(|name| existing.contains(name));
     let mut pairs = digests.into_iter().filter_map(|name| name.split_once('@'));
     pairs.find(|(name, _)| *name == reference.familiar_name()).map(|(_, digest)| digest)
 }
 
 /// Tells of a pull in Docker's words.
-struct Steps {
-    lines: Lines,
+struct PullReporter {
+    lines: ProgressWriter,
     reference: Reference,
     /// Layers that the client knows of.
-    begun: Mutex<Option<BTreeSet<String>>>,
+    reported_layers: Mutex<Option<BTreeSet<String>>>,
 }
 
-impl Steps {
-    fn note(&self, step: &PullProgress) {
-        let id = short(&step.digest);
-        let mut begun = self.begun.lock();
+impl PullReporter {
+    fn report(&self, step: &PullProgress) {
+        let id = short_digest(&step.digest);
+        let mut reported_layers = self.reported_layers.lock();
         // The registry has the image, or there would be no step.
-        let layers = begun.get_or_insert_with(|| {
+        let layers = reported_layers.get_or_insert_with(|| {
             let Reference { repository, tag, digest, .. } = &self.reference;
             let version = tag.as_ref().or(digest.as_ref()).map_or("", String::as_str);
-            self.lines.step(version, &format!("Pulling from {repository}"));
+            self.lines.report_status(version, &format!("Pulling from {repository}"));
             BTreeSet::new()
         });
         match step.step {
-            PullStep::Exists => return self.lines.step(id, "Already exists"),
+            PullStep::Exists => return self.lines.report_status(id, "Already exists"),
             // The client was told so.
             PullStep::Unpacking if !layers.contains(id) => return,
-            _ if layers.insert(id.to_owned()) => self.lines.step(id, "Pulling fs layer"),
+            _ if layers.insert(id.to_owned()) => self.lines.report_status(id, "Pulling fs layer"),
             _ => {}
         }
         match step.step {
             PullStep::Exists => {}
             PullStep::Downloading => {
-                self.lines.progress(id, "Downloading", step.current, step.total);
+                self.lines.report_progress(id, "Downloading", step.current, step.total);
             }
-            PullStep::Complete => self.lines.step(id, "Download complete"),
-            PullStep::Unpacking => self.lines.step(id, "Extracting"),
+            PullStep::Complete => self.lines.report_status(id, "Download complete"),
+            PullStep::Unpacking => self.lines.report_status(id, "Extracting"),
         }
     }
 
-    fn end(&self) {
-        for id in self.begun.lock().iter().flatten() {
-            self.lines.step(id, "Pull complete");
+    fn finish(&self) {
+        for id in self.reported_layers.lock().iter().flatten() {
+            self.lines.report_status(id, "Pull complete");
         }
     }
 }
 
 /// The part of a digest by which people know a layer.
-pub fn short(digest: &str) -> &str {
+pub fn short_digest(digest: &str) -> &str {
     let hex = digest.split_once(':').map_or(digest, |(_, hex)| hex);
-    hex.get(..SHORT).unwrap_or(hex)
+    hex.get(..SHORT_DIGEST_LEN).unwrap_or(hex)
 }

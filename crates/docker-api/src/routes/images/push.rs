@@ -5,40 +5,42 @@ use axum::response::Response;
 use serde_json::json;
 use swarm_engine::image::{PushProgress, PushStep, Reference};
 
-use super::lines::{self, Lines};
-use super::pull::short;
-use super::{credentials, named, refuse_platform, tell};
+use super::json_progress::{self, ProgressWriter};
+use super::pull::short_digest;
+use super::{credentials, emit_event, join_reference, reject_platform};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
-use crate::routes::events::untagged;
+use crate::routes::events::strip_tag;
 
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
-    refuse_platform(query)?;
-    let name = named(name, query.text("tag"));
+    reject_platform(query)?;
+    let name = join_reference(name, query.get("tag"));
     let reference = Reference::parse(&name)?;
-    let names = names(api, &name, &reference).await?;
+    let names = tags_to_push(api, &name, &reference).await?;
     if names.is_empty() {
         let name = reference.familiar_name();
         let text = format!("An image does not exist locally with the tag: {name}");
         return Err(Error::not_found(text));
     }
     let auth = credentials(headers, &name)?;
-    let (own, images) = (api.clone(), api.engine().images().clone());
-    lines::answer(api, |lines| async move {
-        let place = format!("{}/{}", reference.registry, reference.repository);
-        let text = format!("The push refers to repository [{place}]");
-        lines.say(json!({ "status": text })).await;
+    let (task_api, images) = (api.clone(), api.engine().images().clone());
+    json_progress::respond(api, |lines| async move {
+        let repository = format!("{}/{}", reference.registry, reference.repository);
+        let text = format!("The push refers to repository [{repository}]");
+        lines.send(json!({ "status": text })).await;
         for name in names {
-            let steps = lines.clone();
-            let pushed = images.push(&name, auth.clone(), move |step| note(&steps, &step)).await?;
-            tell(&own, "push", &name, &reference.familiar_name());
+            let progress = lines.clone();
+            let pushed = images
+                .push(&name, auth.clone(), move |step| report_progress(&progress, &step))
+                .await?;
+            emit_event(&task_api, "push", &name, &reference.familiar_name());
             let (digest, size) = (pushed.digest, pushed.size);
             let tag = name.rsplit_once(':').map_or("", |(_, tag)| tag);
             let text = format!("{tag}: digest: {digest} size: {size}");
-            lines.say(json!({ "status": text })).await;
-            let told = json!({ "Tag": tag, "Digest": digest, "Size": size });
-            lines.say(json!({ "progressDetail": {}, "aux": told })).await;
+            lines.send(json!({ "status": text })).await;
+            let aux = json!({ "Tag": tag, "Digest": digest, "Size": size });
+            lines.send(json!({ "progressDetail": {}, "aux": aux })).await;
         }
         Ok(())
     })
@@ -46,21 +48,21 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
 }
 
 /// The name itself if it has a tag, or else all that differ from it by their tags alone.
-async fn names(api: &Api, name: &str, reference: &Reference) -> Result<Vec<String>> {
-    let has_tag = untagged(name) != name;
-    let wanted = |tag: &String| match has_tag {
+async fn tags_to_push(api: &Api, name: &str, reference: &Reference) -> Result<Vec<String>> {
+    let has_tag = strip_tag(name) != name;
+    let is_selected = |tag: &String| match has_tag {
         true => *tag == reference.familiar(),
-        false => untagged(tag) == reference.familiar_name(),
+        false => strip_tag(tag) == reference.familiar_name(),
     };
     let images = api.engine().images().list().await?;
-    Ok(images.into_iter().flat_map(|image| image.repo_tags).filter(wanted).collect())
+    Ok(images.into_iter().flat_map(|image| image.repo_tags).filter(is_selected).collect())
 }
 
-fn note(lines: &Lines, step: &PushProgress) {
-    let id = short(&step.digest);
+fn report_progress(lines: &ProgressWriter, step: &PushProgress) {
+    let id = short_digest(&step.digest);
     match step.step {
-        PushStep::Exists => lines.step(id, "Layer already exists"),
-        PushStep::Sending => lines.progress(id, "Pushing", step.current, step.total),
-        PushStep::Complete => lines.step(id, "Pushed"),
+        PushStep::Exists => lines.report_status(id, "Layer already exists"),
+        PushStep::Sending => lines.report_progress(id, "Pushing", step.current, step.total),
+        PushStep::Complete => lines.report_status(id, "Pushed"),
     }
 }

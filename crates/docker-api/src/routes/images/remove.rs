@@ -6,22 +6,22 @@ use std::time::SystemTime;
 use axum::extract::{Path, State};
 use axum::response::Json;
 use serde_json::{Value, json};
-use swarm_api::time::nanos_of;
+use swarm_api::time::unix_nanos;
 use swarm_engine::image::{ImageError, ImageSummary, Removed};
 
-use super::list::nanos;
-use super::{find, missing, tell};
+use super::list::created_nanos;
+use super::{emit_event, find, map_not_found};
 use crate::api::Api;
+use crate::audit::Audit;
 use crate::error::Result;
-use crate::query::{Query, TRUTH, is_true};
-use crate::record::Audit;
+use crate::query::{BOOL_VALUES, Query, is_true};
 
 /// Ids of the images that containers use.
-fn used(api: &Api) -> HashSet<String> {
+fn used_images(api: &Api) -> HashSet<String> {
     api.engine().list().into_iter().map(|container| container.image_id).collect()
 }
 
-fn shown(removed: &Removed) -> Value {
+fn to_json(removed: &Removed) -> Value {
     match removed {
         Removed::Untagged(name) => json!({ "Untagged": name }),
         Removed::Deleted(id) => json!({ "Deleted": id }),
@@ -29,11 +29,11 @@ fn shown(removed: &Removed) -> Value {
 }
 
 /// Tells of each name that the image has lost, and of its end.
-fn tell_removed(api: &Api, id: &str, removed: &[Removed]) {
+fn emit_removal_events(api: &Api, id: &str, removed: &[Removed]) {
     for step in removed {
         match step {
-            Removed::Untagged(_) => tell(api, "untag", id, id),
-            Removed::Deleted(id) => tell(api, "delete", id, id),
+            Removed::Untagged(_) => emit_event(api, "untag", id, id),
+            Removed::Deleted(id) => emit_event(api, "delete", id, id),
         }
     }
 }
@@ -45,34 +45,34 @@ pub async fn remove(
     query: Query,
 ) -> Result<Json<Value>> {
     let id = find(&api, &name).await?.id;
-    let removed = api.engine().images().remove(&name, query.flag("force"), used(&api)).await;
-    let removed = removed.map_err(|error| missing(&name, error))?;
-    tell_removed(&api, &id, &removed);
-    Ok(Json(removed.iter().map(shown).collect()))
+    let removed = api.engine().images().remove(&name, query.flag("force"), used_images(&api)).await;
+    let removed = removed.map_err(|error| map_not_found(&name, error))?;
+    emit_removal_events(&api, &id, &removed);
+    Ok(Json(removed.iter().map(to_json).collect()))
 }
 
 /// Removes images without names, or all that no container uses.
 pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
-    filters.check(&[("dangling", TRUTH)])?;
-    let until = filters.until()?.unwrap_or_else(|| nanos_of(SystemTime::now()));
-    let only_nameless = filters.allow("dangling", is_true);
-    let goes = |image: &ImageSummary| {
-        (image.repo_tags.is_empty() || !only_nameless)
-            && nanos(image.created.as_deref()) <= until
-            && filters.prune_labels(Some(&image.labels))
+    filters.validate(&[("dangling", BOOL_VALUES)])?;
+    let until = filters.until()?.unwrap_or_else(|| unix_nanos(SystemTime::now()));
+    let dangling_only = filters.match_any("dangling", is_true);
+    let should_prune = |image: &ImageSummary| {
+        (image.repo_tags.is_empty() || !dangling_only)
+            && created_nanos(image.created.as_deref()) <= until
+            && filters.match_prune_labels(Some(&image.labels))
     };
-    let before = size(&api).await?;
+    let size_before = total_layer_size(&api).await?;
     let (mut removed, mut names) = (Vec::new(), Vec::new());
-    for image in api.engine().images().list().await?.iter().filter(|image| goes(image)) {
-        let used = used(&api);
+    for image in api.engine().images().list().await?.iter().filter(|image| should_prune(image)) {
+        let used = used_images(&api);
         if used.contains(&image.id) {
             continue;
         }
         match api.engine().images().remove(&image.digest, true, used).await {
             Ok(steps) => {
-                tell_removed(&api, &image.id, &steps);
-                removed.extend(steps.iter().map(shown));
+                emit_removal_events(&api, &image.id, &steps);
+                removed.extend(steps.iter().map(to_json));
                 names.push(image.repo_tags.first().unwrap_or(&image.id).clone());
             }
             // Somebody else has removed it.
@@ -81,13 +81,13 @@ pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result
         }
     }
     audit.set_objects("image", &names);
-    let reclaimed = before.saturating_sub(size(&api).await?);
+    let reclaimed = size_before.saturating_sub(total_layer_size(&api).await?);
     let removed = Some(removed).filter(|removed| !removed.is_empty());
     Ok(Json(json!({ "ImagesDeleted": removed, "SpaceReclaimed": reclaimed })))
 }
 
 /// Bytes of all layers.
-async fn size(api: &Api) -> Result<u64> {
+async fn total_layer_size(api: &Api) -> Result<u64> {
     let mut layers = HashMap::new();
     for image in api.engine().images().list().await? {
         // One that was removed meanwhile takes nothing any more.

@@ -10,19 +10,19 @@ use bytes::BytesMut;
 use futures::stream;
 use tokio::sync::mpsc::{self, Sender};
 
-use super::{find, refuse_platform, tell};
+use super::{emit_event, find, reject_platform};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
 /// Bytes that are sent at a time.
-const PIECE: usize = 128 << 10;
+const CHUNK_SIZE: usize = 128 << 10;
 /// Pieces that wait for a slow client.
-const QUEUE: usize = 8;
+const QUEUE_SIZE: usize = 8;
 
-pub async fn several(State(api): State<Api>, query: Query) -> Result<Response> {
-    refuse_platform(&query)?;
-    save(&api, query.texts("names").into_iter().map(str::to_owned).collect()).await
+pub async fn save_many(State(api): State<Api>, query: Query) -> Result<Response> {
+    reject_platform(&query)?;
+    save(&api, query.get_all("names").into_iter().map(str::to_owned).collect()).await
 }
 
 /// The archive of the images with these names. A failure breaks the answer off, so that nobody takes a part for the whole.
@@ -32,14 +32,14 @@ pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
     }
     for name in &names {
         let image = find(api, name).await?;
-        tell(api, "save", &image.id, &image.id);
+        emit_event(api, "save", &image.id, &image.id);
     }
-    let (sender, pieces) = mpsc::channel(QUEUE);
+    let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
     let images = api.engine().images().clone();
     tokio::spawn(async move {
-        let writer = Pieces { sender: sender.clone(), waiting: BytesMut::new() };
+        let writer = ChunkWriter { sender: sender.clone(), buffer: BytesMut::new() };
         let last = match images.save(&names, writer).await {
-            Ok(writer) => Ok(writer.waiting.freeze()),
+            Ok(writer) => Ok(writer.buffer.freeze()),
             Err(error) => {
                 tracing::info!(?names, %error, "could not send images");
                 Err(io::Error::other(error))
@@ -48,25 +48,25 @@ pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
         // Fails if the client has gone.
         let _ = sender.send(last).await;
     });
-    let pieces = stream::unfold(pieces, |mut pieces| async move {
-        pieces.recv().await.map(|piece| (piece, pieces))
+    let chunks = stream::unfold(chunks, |mut chunks| async move {
+        chunks.recv().await.map(|chunk| (chunk, chunks))
     });
-    Ok(([(CONTENT_TYPE, "application/x-tar")], Body::from_stream(pieces)).into_response())
+    Ok(([(CONTENT_TYPE, "application/x-tar")], Body::from_stream(chunks)).into_response())
 }
 
 /// Sends what is written in large pieces.
-struct Pieces {
+struct ChunkWriter {
     sender: Sender<io::Result<Bytes>>,
-    waiting: BytesMut,
+    buffer: BytesMut,
 }
 
-impl Write for Pieces {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.waiting.extend_from_slice(bytes);
-        if self.waiting.len() >= PIECE {
-            let piece = self.waiting.split().freeze();
-            let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
-            self.sender.blocking_send(Ok(piece)).map_err(gone)?;
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= CHUNK_SIZE {
+            let chunk = self.buffer.split().freeze();
+            let broken_pipe = |_| io::Error::from(io::ErrorKind::BrokenPipe);
+            self.sender.blocking_send(Ok(chunk)).map_err(broken_pipe)?;
         }
         Ok(bytes.len())
     }

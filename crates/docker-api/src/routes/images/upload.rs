@@ -9,39 +9,39 @@ use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
 /// Pieces that wait for the disk.
-const QUEUE: usize = 16;
+const QUEUE_SIZE: usize = 16;
 
 /// The content of a body. It ends with an error if the client has not sent all of it.
 pub type Archive = StreamReader<Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>, Bytes>;
 
 /// Gives the body's content to `take`. `heard` is told how many bytes have come.
-pub async fn take<F: Future>(
+pub async fn receive<F: Future>(
     body: Body,
-    heard: impl Fn(u64),
-    take: impl FnOnce(Archive) -> F,
+    on_progress: impl Fn(u64),
+    consumer: impl FnOnce(Archive) -> F,
 ) -> F::Output {
-    let (sender, pieces) = mpsc::channel(QUEUE);
-    let pieces = stream::unfold(Some(pieces), |pieces| async move {
-        let mut pieces: mpsc::Receiver<Option<Bytes>> = pieces?;
-        match pieces.recv().await {
-            Some(Some(piece)) => Some((Ok(piece), Some(pieces))),
+    let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
+    let chunks = stream::unfold(Some(chunks), |chunks| async move {
+        let mut chunks: mpsc::Receiver<Option<Bytes>> = chunks?;
+        match chunks.recv().await {
+            Some(Some(chunk)) => Some((Ok(chunk), Some(chunks))),
             Some(None) => None,
             None => Some((Err(io::Error::other("the client has not sent all of it")), None)),
         }
     });
     let send = async move {
         let (mut body, mut count) = (body.into_data_stream(), 0);
-        while let Some(piece) = body.next().await {
-            let Ok(piece) = piece else { return };
-            count += piece.len() as u64;
-            heard(count);
+        while let Some(chunk) = body.next().await {
+            let Ok(chunk) = chunk else { return };
+            count += chunk.len() as u64;
+            on_progress(count);
             // What nobody wants any more is read all the same: most clients read no answer before they have sent everything.
-            let _ = sender.send(Some(piece)).await;
+            let _ = sender.send(Some(chunk)).await;
         }
         let _ = sender.send(None).await;
     };
-    let (taken, ()) = tokio::join!(take(StreamReader::new(Box::pin(pieces))), send);
-    taken
+    let (result, ()) = tokio::join!(consumer(StreamReader::new(Box::pin(chunks))), send);
+    result
 }
 
 #[cfg(test)]
@@ -50,9 +50,9 @@ mod tests {
 
     use super::*;
 
-    async fn read(pieces: Vec<io::Result<&'static str>>) -> io::Result<String> {
-        let body = Body::from_stream(stream::iter(pieces));
-        take(
+    async fn read(chunks: Vec<io::Result<&'static str>>) -> io::Result<String> {
+        let body = Body::from_stream(stream::iter(chunks));
+        receive(
             body,
             |_| (),
             |mut archive| async move {
@@ -64,17 +64,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_cut_off_does_not_pass_for_the_whole() {
+    async fn truncated_upload_returns_error() {
         assert_eq!(read(vec![Ok("ab"), Ok("c")]).await.unwrap(), "abc");
         let error = read(vec![Ok("ab"), Err(io::Error::other("gone"))]).await.unwrap_err();
         assert_eq!(error.to_string(), "the client has not sent all of it");
     }
 
     #[tokio::test]
-    async fn what_nobody_wants_is_read_to_its_end() {
-        let body = Body::from_stream(stream::iter((0..QUEUE * 3).map(|_| io::Result::Ok("x"))));
-        let heard = std::cell::Cell::new(0);
-        take(body, |count| heard.set(count), |_| async {}).await;
-        assert_eq!(heard.get(), QUEUE as u64 * 3);
+    async fn unconsumed_body_is_drained() {
+        let body =
+            Body::from_stream(stream::iter((0..QUEUE_SIZE * 3).map(|_| io::Result::Ok("x"))));
+        let received = std::cell::Cell::new(0);
+        receive(body, |count| received.set(count), |_| async {}).await;
+        assert_eq!(received.get(), QUEUE_SIZE as u64 * 3);
     }
 }

@@ -9,32 +9,32 @@ use ipnet::Ipv6Net;
 use serde_json::json;
 use swarm_api::name::is_node_network;
 use swarm_api::{IpamConfig, NetworkSpec};
-use swarm_containers::network::Wanted as OwnNetwork;
+use swarm_standalone::network::NetworkOptions as LocalConfig;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 /// Whose the new network is to be.
 #[derive(Debug)]
-pub enum Wanted {
-    OfCluster(NetworkSpec),
+pub enum NetworkCreate {
+    Swarm(NetworkSpec),
     /// Of this node, for containers that belong to no task.
-    OfNode(OwnNetwork),
+    Local(LocalConfig),
 }
 
 /// The body of `/networks/create`.
-pub fn read(mut body: Fields) -> Result<Wanted> {
+pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
     let annotations = body.annotations()?;
-    let forbidden = |text: String| Err(Error::new(StatusCode::FORBIDDEN, text));
+    let forbidden = |message: String| Err(Error::new(StatusCode::FORBIDDEN, message));
     if is_node_network(&annotations.name) {
-        let text = format!("network with name {} already exists", annotations.name);
-        return Err(Error::new(StatusCode::CONFLICT, text));
+        let message = format!("network with name {} already exists", annotations.name);
+        return Err(Error::new(StatusCode::CONFLICT, message));
     }
-    let driver = match body.text("Driver")? {
+    let driver = match body.string("Driver")? {
         driver if driver.is_empty() => "bridge".to_owned(),
         driver => driver,
     };
-    let scope = body.text("Scope")?;
+    let scope = body.string("Scope")?;
     match (driver.as_str(), scope.as_str()) {
         ("overlay", "" | "swarm") | ("bridge" | "macvlan", "swarm") => {}
         ("overlay", _) => {
@@ -42,7 +42,7 @@ pub fn read(mut body: Fields) -> Result<Wanted> {
         }
         ("bridge", "" | "local") => {}
         ("bridge" | "macvlan" | "ipvlan", _) => {
-            return Err(Error::not_built(&format!("a {driver} network of this node alone")));
+            return Err(Error::unsupported(&format!("a {driver} network of this node alone")));
         }
         ("host" | "null", _) => {
             return forbidden(format!("only one instance of \"{driver}\" network is allowed"));
@@ -50,11 +50,11 @@ pub fn read(mut body: Fields) -> Result<Wanted> {
         _ => return Err(Error::not_found(format!("plugin \"{driver}\" not found"))),
     }
     if body.has("EnableIPv4") && !body.flag("EnableIPv4")? {
-        return Err(Error::not_built("EnableIPv4: false"));
+        return Err(Error::unsupported("EnableIPv4: false"));
     }
-    body.refuse("ConfigOnly")?;
-    body.object("ConfigFrom")?.refuse("Network")?;
-    let is_of_node = scope != "swarm" && driver == "bridge";
+    body.reject_if_set("ConfigOnly")?;
+    body.object("ConfigFrom")?.reject_if_set("Network")?;
+    let is_local = scope != "swarm" && driver == "bridge";
     let spec = NetworkSpec {
         annotations: Some(annotations),
         driver,
@@ -65,53 +65,57 @@ pub fn read(mut body: Fields) -> Result<Wanted> {
         ipv6: body.flag("EnableIPv6")?,
         ipam: ipam(body.object("IPAM")?)?,
     };
-    if is_of_node { of_node(spec).map(Wanted::OfNode) } else { Ok(Wanted::OfCluster(spec)) }
+    if is_local {
+        local_config(spec).map(NetworkCreate::Local)
+    } else {
+        Ok(NetworkCreate::Swarm(spec))
+    }
 }
 
-fn of_node(spec: NetworkSpec) -> Result<OwnNetwork> {
+fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     if spec.ingress {
-        let text = "Ingress network can only be global in scope";
-        return Err(Error::new(StatusCode::FORBIDDEN, text));
+        let message = "Ingress network can only be global in scope";
+        return Err(Error::new(StatusCode::FORBIDDEN, message));
     }
-    check_options(&spec.driver_opts)?;
+    validate_options(&spec.driver_opts)?;
     let annotations = spec.annotations.unwrap_or_default();
-    let mut wanted = OwnNetwork {
+    let mut local = LocalConfig {
         name: annotations.name,
         is_internal: spec.internal,
         has_ipv6: spec.ipv6,
-        ..OwnNetwork::default()
+        ..LocalConfig::default()
     };
     let mut reserved = BTreeMap::new();
     for config in &spec.ipam {
         if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
-            wanted.subnet6 = Some(subnet);
+            local.subnet6 = Some(subnet);
             continue;
         }
-        if wanted.subnet.is_some() {
-            return Err(Error::not_built("a second IPv4 subnet"));
+        if local.subnet.is_some() {
+            return Err(Error::unsupported("a second IPv4 subnet"));
         }
-        wanted.subnet = address(&config.subnet, "subnet")?;
-        wanted.gateway = address(&config.gateway, "gateway")?;
-        wanted.range = address(&config.ip_range, "ip range")?;
+        local.subnet = parse_address(&config.subnet, "subnet")?;
+        local.gateway = parse_address(&config.gateway, "gateway")?;
+        local.range = parse_address(&config.ip_range, "ip range")?;
         for text in config.reserved.values() {
-            wanted.reserved.extend(address::<Ipv4Addr>(text, "auxiliary address")?);
+            local.reserved.extend(parse_address::<Ipv4Addr>(text, "auxiliary address")?);
         }
         reserved.clone_from(&config.reserved);
     }
-    wanted.asked = json!({
+    local.request = json!({
         "Labels": annotations.labels,
         "Options": spec.driver_opts,
         "Attachable": spec.attachable,
         "Reserved": reserved,
     });
-    Ok(wanted)
+    Ok(local)
 }
 
 /// Options of Docker's bridge driver that say what is so anyway. Others would be promises that nobody keeps.
-fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
+fn validate_options(options: &BTreeMap<String, String>) -> Result<()> {
     for (key, value) in options {
         let Some(name) = key.strip_prefix("com.docker.network.") else { continue };
-        let is_so = match name {
+        let is_supported = match name {
             "bridge.enable_icc" | "bridge.enable_ip_masquerade" => value != "false",
             "bridge.host_binding_ipv4" => value == "0.0.0.0",
             "bridge.default_bridge" | "bridge.gateway_mode_ipv4" => {
@@ -119,33 +123,33 @@ fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
             }
             _ => false,
         };
-        if !is_so {
-            return Err(Error::not_built(&format!("network option {key}={value}")));
+        if !is_supported {
+            return Err(Error::unsupported(&format!("network option {key}={value}")));
         }
     }
     Ok(())
 }
 
 /// Empty texts are not given.
-fn address<T: FromStr>(text: &str, what: &str) -> Result<Option<T>> {
+fn parse_address<T: FromStr>(text: &str, field: &str) -> Result<Option<T>> {
     if text.is_empty() {
         return Ok(None);
     }
-    let wrong = |_| Error::invalid(format!("invalid {what} {text}"));
-    text.parse().map(Some).map_err(wrong)
+    let invalid = |_| Error::invalid(format!("invalid {field} {text}"));
+    text.parse().map(Some).map_err(invalid)
 }
 
 fn ipam(mut ipam: Fields) -> Result<Vec<IpamConfig>> {
-    let driver = ipam.text("Driver")?;
+    let driver = ipam.string("Driver")?;
     if !matches!(driver.as_str(), "" | "default") {
-        return Err(Error::not_built(&format!("IPAM.Driver {driver}")));
+        return Err(Error::unsupported(&format!("IPAM.Driver {driver}")));
     }
-    ipam.refuse("Options")?;
+    ipam.reject_if_set("Options")?;
     let config = |mut config: Fields| {
         Ok(IpamConfig {
-            subnet: config.text("Subnet")?,
-            ip_range: config.text("IPRange")?,
-            gateway: config.text("Gateway")?,
+            subnet: config.string("Subnet")?,
+            ip_range: config.string("IPRange")?,
+            gateway: config.string("Gateway")?,
             reserved: config.map("AuxiliaryAddresses")?,
         })
     };
@@ -156,16 +160,16 @@ fn ipam(mut ipam: Fields) -> Result<Vec<IpamConfig>> {
 mod tests {
     use super::*;
 
-    fn read(json: &str) -> Result<NetworkSpec> {
-        match super::read(Fields::parse(json.as_bytes()).unwrap())? {
-            Wanted::OfCluster(spec) => Ok(spec),
-            Wanted::OfNode(own) => panic!("{own:?}"),
+    fn parse(json: &str) -> Result<NetworkSpec> {
+        match super::parse(Fields::parse(json.as_bytes()).unwrap())? {
+            NetworkCreate::Swarm(spec) => Ok(spec),
+            NetworkCreate::Local(local) => panic!("{local:?}"),
         }
     }
 
     #[test]
-    fn an_overlay_network_is_the_cluster_s() {
-        let spec = read(
+    fn overlay_network_is_swarm_scoped() {
+        let spec = parse(
             r#"{"Name":"net","Driver":"overlay","Attachable":true,"Options":{"encrypted":""},
                 "CheckDuplicate":true,"EnableIPv4":true,"IPAM":{"Driver":"default","Config":[
                 {"Subnet":"10.1.0.0/24","AuxiliaryAddresses":{"router":"10.1.0.2"}}]}}"#,
@@ -173,25 +177,25 @@ mod tests {
         let spec = spec.unwrap();
         assert!(spec.attachable && spec.driver_opts.contains_key("encrypted"));
         assert_eq!(spec.ipam[0].reserved["router"], "10.1.0.2");
-        assert_eq!(read(r#"{"Name":"net","Scope":"swarm"}"#).unwrap().driver, "bridge");
+        assert_eq!(parse(r#"{"Name":"net","Scope":"swarm"}"#).unwrap().driver, "bridge");
     }
 
     #[test]
-    fn a_bridge_is_this_node_s_own() {
+    fn bridge_network_is_node_local() {
         let body = r#"{"Name":"net","Labels":{"a":"b"},"IPAM":{"Config":[{"Subnet":"192.0.2.0/24",
                        "Gateway":"192.0.2.9"},{"Subnet":"fd00::/64"}]}}"#;
-        let own = match super::read(Fields::parse(body.as_bytes()).unwrap()).unwrap() {
-            Wanted::OfNode(own) => own,
-            Wanted::OfCluster(spec) => panic!("{spec:?}"),
+        let local = match super::parse(Fields::parse(body.as_bytes()).unwrap()).unwrap() {
+            NetworkCreate::Local(local) => local,
+            NetworkCreate::Swarm(spec) => panic!("{spec:?}"),
         };
-        assert_eq!(own.subnet.unwrap().to_string(), "192.0.2.0/24");
-        assert_eq!(own.gateway.unwrap().to_string(), "192.0.2.9");
-        assert_eq!(own.asked["Labels"]["a"], "b");
-        assert!(own.subnet6.is_some());
+        assert_eq!(local.subnet.unwrap().to_string(), "192.0.2.0/24");
+        assert_eq!(local.gateway.unwrap().to_string(), "192.0.2.9");
+        assert_eq!(local.request["Labels"]["a"], "b");
+        assert!(local.subnet6.is_some());
     }
 
     #[test]
-    fn what_is_not_built_or_makes_no_sense_is_refused() {
+    fn rejects_unsupported_and_invalid_networks() {
         for (body, status) in [
             (r#"{"Name":"net","Driver":"macvlan","Scope":"local"}"#, 501),
             (r#"{"Name":"net","Driver":"overlay","Scope":"local"}"#, 403),
@@ -201,7 +205,7 @@ mod tests {
             (r#"{"Name":"net","Driver":"overlay","ConfigOnly":true}"#, 501),
             (r#"{"Name":"net","Driver":"overlay","ConfigFrom":{"Network":"x"}}"#, 501),
         ] {
-            assert_eq!(read(body).unwrap_err().status, status, "{body}");
+            assert_eq!(parse(body).unwrap_err().status, status, "{body}");
         }
     }
 }

@@ -6,92 +6,97 @@ use std::time::Duration;
 
 use swarm_api::time::to_proto;
 use swarm_api::{Annotations, ClusterSpec};
-use swarm_docker_json::cluster::{ELECTION_TICK, HEARTBEAT_TICK};
+use swarm_docker_types::cluster::{ELECTION_TICK, HEARTBEAT_TICK};
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
 /// What is to change.
 #[derive(Debug, Default, PartialEq)]
-pub struct Changes {
+pub struct SettingsUpdate {
     name: String,
     labels: Option<BTreeMap<String, String>>,
     task_history_limit: Option<i64>,
     snapshot_interval: Option<u64>,
-    log_entries_kept: Option<u64>,
+    log_entries_for_slow_followers: Option<u64>,
     heartbeat_period: Option<Duration>,
     node_cert_expiry: Option<Duration>,
     autolock: Option<bool>,
     force_rotate: Option<u64>,
     /// Certificate and key, PEM, of the root that is to be; empty for one that the managers make.
-    pub root: SigningRoot,
+    pub signing_ca: SigningCa,
 }
 
 /// A root that the user brings.
 #[derive(Default, PartialEq)]
-pub struct SigningRoot {
+pub struct SigningCa {
     pub certificate_pem: String,
     pub key_pem: String,
 }
 
 /// Without the key.
-impl std::fmt::Debug for SigningRoot {
+impl std::fmt::Debug for SigningCa {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SigningRoot").finish_non_exhaustive()
     }
 }
 
-impl SigningRoot {
+impl SigningCa {
     /// Whether the user brings one.
-    pub fn is_given(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         !self.certificate_pem.is_empty() || !self.key_pem.is_empty()
     }
 }
 
-impl Changes {
+impl SettingsUpdate {
     /// What Docker calls `Spec`.
-    pub fn read(mut spec: Fields) -> Result<Self> {
+    pub fn parse(mut spec: Fields) -> Result<Self> {
         let mut raft = spec.object("Raft")?;
-        raft.refuse("KeepOldSnapshots")?;
-        for (key, only) in [("ElectionTick", ELECTION_TICK), ("HeartbeatTick", HEARTBEAT_TICK)] {
-            if raft.number::<u64>(key)?.is_some_and(|ticks| ticks != 0 && ticks != only) {
-                return Err(Error::not_built(&format!("another {} than {only}", raft.name(key))));
+        raft.reject_if_set("KeepOldSnapshots")?;
+        for (key, supported) in [("ElectionTick", ELECTION_TICK), ("HeartbeatTick", HEARTBEAT_TICK)]
+        {
+            if raft.number::<u64>(key)?.is_some_and(|ticks| ticks != 0 && ticks != supported) {
+                return Err(Error::unsupported(&format!(
+                    "another {} than {supported}",
+                    raft.field_path(key)
+                )));
             }
         }
         let mut ca = spec.object("CAConfig")?;
-        ca.refuse("ExternalCAs")?;
-        spec.object("TaskDefaults")?.refuse("LogDriver")?;
+        ca.reject_if_set("ExternalCAs")?;
+        spec.object("TaskDefaults")?.reject_if_set("LogDriver")?;
         let mut encryption = spec.object("EncryptionConfig")?;
-        let locks = encryption.has("AutoLockManagers");
+        let has_autolock = encryption.has("AutoLockManagers");
         Ok(Self {
-            name: spec.text("Name")?,
-            labels: spec.given_map("Labels")?,
+            name: spec.string("Name")?,
+            labels: spec.optional_map("Labels")?,
             task_history_limit: spec
                 .object("Orchestration")?
                 .number("TaskHistoryRetentionLimit")?,
             snapshot_interval: raft.number("SnapshotInterval")?.filter(|entries| *entries != 0),
-            log_entries_kept: raft
+            log_entries_for_slow_followers: raft
                 .number("LogEntriesForSlowFollowers")?
                 .filter(|entries| *entries != 0),
-            heartbeat_period: given(spec.object("Dispatcher")?.duration("HeartbeatPeriod")?),
-            node_cert_expiry: given(ca.duration("NodeCertExpiry")?),
-            autolock: locks.then(|| encryption.flag("AutoLockManagers")).transpose()?,
+            heartbeat_period: non_zero(spec.object("Dispatcher")?.duration("HeartbeatPeriod")?),
+            node_cert_expiry: non_zero(ca.duration("NodeCertExpiry")?),
+            autolock: has_autolock.then(|| encryption.flag("AutoLockManagers")).transpose()?,
             force_rotate: ca.number("ForceRotate")?,
-            root: SigningRoot {
-                certificate_pem: ca.text("SigningCACert")?,
-                key_pem: ca.text("SigningCAKey")?,
+            signing_ca: SigningCa {
+                certificate_pem: ca.string("SigningCACert")?,
+                key_pem: ca.string("SigningCAKey")?,
             },
         })
     }
 
     /// Managers need the unlock key when they start.
-    pub fn lock(&mut self) {
+    pub fn enable_autolock(&mut self) {
         self.autolock = Some(true);
     }
 
     /// Whether the client wants the root replaced, which it does by raising a counter.
-    pub fn replaces_root(&self, spec: &ClusterSpec) -> bool {
-        self.root.is_given() || self.force_rotate.is_some_and(|count| count != spec.force_rotate)
+    pub fn rotates_root_ca(&self, spec: &ClusterSpec) -> bool {
+        self.signing_ca.is_set()
+            || self.force_rotate.is_some_and(|count| count != spec.force_rotate)
     }
 
     /// Writes them into the cluster's settings.
@@ -105,7 +110,8 @@ impl Changes {
         }
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
         spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
-        spec.log_entries_kept = self.log_entries_kept.unwrap_or(spec.log_entries_kept);
+        spec.log_entries_for_slow_followers =
+            self.log_entries_for_slow_followers.unwrap_or(spec.log_entries_for_slow_followers);
         spec.autolock = self.autolock.unwrap_or(spec.autolock);
         spec.force_rotate = self.force_rotate.unwrap_or(spec.force_rotate);
         if let Some(period) = self.heartbeat_period {
@@ -117,7 +123,7 @@ impl Changes {
     }
 }
 
-fn given(duration: Option<Duration>) -> Option<Duration> {
+fn non_zero(duration: Option<Duration>) -> Option<Duration> {
     duration.filter(|duration| !duration.is_zero())
 }
 
@@ -128,62 +134,62 @@ mod tests {
 
     use super::*;
 
-    fn read(json: &serde_json::Value) -> Result<Changes> {
-        Changes::read(Fields::parse(json.to_string().as_bytes()).unwrap())
+    fn parse(json: &serde_json::Value) -> Result<SettingsUpdate> {
+        SettingsUpdate::parse(Fields::parse(json.to_string().as_bytes()).unwrap())
     }
 
     #[test]
-    fn what_is_shown_may_be_sent_back_and_changes_nothing() {
+    fn round_trip_leaves_spec_unchanged() {
         let spec = ClusterSpec {
             annotations: Some(Annotations { name: "default".into(), ..Annotations::default() }),
             task_history_limit: 5,
             heartbeat_period: Some(to_proto(Duration::from_secs(1))),
             node_cert_expiry: Some(to_proto(Duration::from_secs(7200))),
             snapshot_interval: 10_000,
-            log_entries_kept: 500,
+            log_entries_for_slow_followers: 500,
             autolock: true,
             force_rotate: 3,
-            spare_managers: 3,
+            target_manager_count: 3,
             ..ClusterSpec::default()
         };
         let cluster = Cluster { spec: Some(spec.clone()), ..Cluster::default() };
-        let shown = swarm_docker_json::cluster::swarm(&cluster);
-        let changes = read(&shown["Spec"]).unwrap();
+        let response = swarm_docker_types::cluster::swarm(&cluster);
+        let changes = parse(&response["Spec"]).unwrap();
         let mut after = spec.clone();
         changes.apply(&mut after);
         assert_eq!(after, spec);
-        assert!(!changes.replaces_root(&spec));
+        assert!(!changes.rotates_root_ca(&spec));
     }
 
     #[test]
-    fn what_is_left_out_stays() {
+    fn omitted_settings_are_preserved() {
         let mut spec = ClusterSpec { autolock: true, task_history_limit: 5, ..Default::default() };
-        let changes = read(&json!({"Raft": {"SnapshotInterval": 5000}})).unwrap();
+        let changes = parse(&json!({"Raft": {"SnapshotInterval": 5000}})).unwrap();
         changes.apply(&mut spec);
         assert!(spec.autolock);
         assert_eq!((spec.task_history_limit, spec.snapshot_interval), (5, 5000));
-        read(&json!({"EncryptionConfig": {"AutoLockManagers": false}})).unwrap().apply(&mut spec);
+        parse(&json!({"EncryptionConfig": {"AutoLockManagers": false}})).unwrap().apply(&mut spec);
         assert!(!spec.autolock);
     }
 
     #[test]
-    fn a_raised_counter_replaces_the_root() {
+    fn force_rotate_increment_rotates_root_ca() {
         let spec = ClusterSpec { force_rotate: 1, ..ClusterSpec::default() };
-        let changes = |count: u64| read(&json!({"CAConfig": {"ForceRotate": count}})).unwrap();
-        assert!(changes(2).replaces_root(&spec) && !changes(1).replaces_root(&spec));
+        let changes = |count: u64| parse(&json!({"CAConfig": {"ForceRotate": count}})).unwrap();
+        assert!(changes(2).rotates_root_ca(&spec) && !changes(1).rotates_root_ca(&spec));
     }
 
     #[test]
-    fn what_is_not_built_is_refused_by_name() {
+    fn unsupported_setting_error_names_field() {
         for (spec, name) in [
             (json!({"Raft": {"KeepOldSnapshots": 2}}), "Raft.KeepOldSnapshots"),
             (json!({"Raft": {"ElectionTick": 3}}), "another Raft.ElectionTick than 10"),
             (json!({"CAConfig": {"ExternalCAs": [{"URL": "x"}]}}), "CAConfig.ExternalCAs"),
             (json!({"TaskDefaults": {"LogDriver": {"Name": "x"}}}), "TaskDefaults.LogDriver"),
         ] {
-            let refused = read(&spec).unwrap_err();
-            assert!(refused.message.starts_with(name), "{}", refused.message);
-            assert_eq!(refused.status, 501);
+            let error = parse(&spec).unwrap_err();
+            assert!(error.message.starts_with(name), "{}", error.message);
+            assert_eq!(error.status, 501);
         }
     }
 }

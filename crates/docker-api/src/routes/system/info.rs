@@ -11,92 +11,92 @@ use swarm_api::time::timestamp;
 use swarm_api::{
     GetClusterRequest, InfoResponse, ListNodesRequest, NodeDescription, NodeRole, Resources,
 };
-use swarm_client::ask;
-use swarm_docker_json::time::rfc3339;
-use swarm_docker_json::{Doc, spec};
+use swarm_client::call;
+use swarm_docker_types::time::rfc3339;
+use swarm_docker_types::{ObjectBuilder, spec};
 use swarm_engine::{Phase, cgroup};
 
-use super::{manages, membership, state};
-use crate::api::{Api, Facts};
+use super::{is_manager, membership, state_name};
+use crate::api::{Api, SystemInfo};
 use crate::error::{Error, Result};
-use crate::version::product;
+use crate::version::server_version;
 
 /// Whoever asks for information waits no longer for managers without a leader; the answer says then that there is none.
-const CLUSTER_WITHIN: Duration = Duration::from_secs(3);
+const CLUSTER_INFO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What starts containers, and is their first process where they want one.
 const RUNTIME: &str = "swarmd-shim";
 /// A cgroup below the one that containers have: what it could limit, they can.
-const ANY_GROUP: &str = "swarmd/any";
+const PROBE_CGROUP: &str = "swarmd/any";
 
 pub async fn info(State(api): State<Api>) -> Result<Json<Value>> {
-    let mut all = host(api.facts());
-    all.append(&mut engine(&api).await?);
-    all.insert("Swarm".into(), swarm(&api).await);
-    Ok(Json(Value::Object(all)))
+    let mut info = host_info(api.system_info());
+    info.append(&mut engine_info(&api).await?);
+    info.insert("Swarm".into(), swarm_info(&api).await);
+    Ok(Json(Value::Object(info)))
 }
 
 /// Containers and images.
-async fn engine(api: &Api) -> Result<Map<String, Value>> {
+async fn engine_info(api: &Api) -> Result<Map<String, Value>> {
     let containers = api.engine().list();
     let is_running = |phase: &Phase| matches!(phase, Phase::Running);
     let running = containers.iter().filter(|c| is_running(&c.phase)).count();
     let images = api.engine().images().list().await;
     let images =
         images.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
-    Ok(fields(json!({
+    Ok(into_map(json!({
         "Containers": containers.len(),
         "ContainersRunning": running,
         "ContainersPaused": 0,
         "ContainersStopped": containers.len() - running,
         "Images": images.len(),
-        "NEventsListener": api.events().listeners(),
+        "NEventsListener": api.events().subscriber_count(),
         "NGoroutines": tokio::runtime::Handle::current().metrics().num_alive_tasks(),
     })))
 }
 
 /// What does not depend on what runs.
-fn host(facts: &Facts) -> Map<String, Value> {
-    let described = (facts.describe)();
-    let resources = described.resources.clone().unwrap_or_default();
+fn host_info(system: &SystemInfo) -> Map<String, Value> {
+    let description = (system.describe)();
+    let resources = description.resources.clone().unwrap_or_default();
     let files = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-    let host = Doc::default()
-        .set("ID", facts.id.as_str())
-        .set("Name", described.hostname.as_str())
-        .set("ServerVersion", product(&facts.version))
+    let host = ObjectBuilder::default()
+        .set("ID", system.id.as_str())
+        .set("Name", description.hostname.as_str())
+        .set("ServerVersion", server_version(&system.version))
         .set("SystemTime", rfc3339(Some(&timestamp(SystemTime::now()))))
-        .set("KernelVersion", facts.kernel.as_str())
-        .set("OperatingSystem", facts.distribution[0].as_str())
-        .set("OSVersion", facts.distribution[1].as_str())
+        .set("KernelVersion", system.kernel.as_str())
+        .set("OperatingSystem", system.distribution[0].as_str())
+        .set("OSVersion", system.distribution[1].as_str())
         .set("OSType", "linux")
         .set("Architecture", std::env::consts::ARCH)
         .set("NCPU", resources.nano_cpus / 1_000_000_000)
         .set("MemTotal", resources.memory_bytes)
         .set("GenericResources", generic(&resources))
-        .set("DockerRootDir", facts.root.to_string_lossy())
-        .set("Labels", labels(&described))
+        .set("DockerRootDir", system.root.to_string_lossy())
+        .set("Labels", labels(&description))
         .set("NFd", files)
         .set("Driver", "overlay2")
-        .set("DriverStatus", json!([["Backing Filesystem", facts.file_system]]))
-        .set("Plugins", plugins(&described))
-        .set("RegistryConfig", registries(&facts.insecure_registries));
-    let mut all = fields(host.build());
-    all.append(&mut limits());
-    all.append(&mut unchanging());
-    all
+        .set("DriverStatus", json!([["Backing Filesystem", system.filesystem]]))
+        .set("Plugins", plugins(&description))
+        .set("RegistryConfig", registries(&system.insecure_registries));
+    let mut info = into_map(host.build());
+    info.append(&mut supported_limits());
+    info.append(&mut static_info());
+    info
 }
 
 /// What of a container can be limited on this host.
-fn limits() -> Map<String, Value> {
-    let is_v2 = cgroup::unified();
-    fields(json!({
+fn supported_limits() -> Map<String, Value> {
+    let is_v2 = cgroup::is_unified();
+    into_map(json!({
         "MemoryLimit": true,
-        "SwapLimit": cgroup::counts_swap(ANY_GROUP),
+        "SwapLimit": cgroup::supports_swap_limit(PROBE_CGROUP),
         "CpuCfsPeriod": true,
         "CpuCfsQuota": true,
         "CPUShares": true,
         "CPUSet": true,
-        "PidsLimit": cgroup::counts_processes(ANY_GROUP),
+        "PidsLimit": cgroup::supports_pids_limit(PROBE_CGROUP),
         "OomKillDisable": !is_v2,
         "CgroupDriver": "cgroupfs",
         "CgroupVersion": if is_v2 { "2" } else { "1" },
@@ -104,9 +104,9 @@ fn limits() -> Map<String, Value> {
 }
 
 /// The same on every node.
-fn unchanging() -> Map<String, Value> {
+fn static_info() -> Map<String, Value> {
     let none = json!({ "ID": "" });
-    let all = Doc::default()
+    let info = ObjectBuilder::default()
         .set("IPv4Forwarding", true)
         .set("Debug", false)
         .set("LoggingDriver", "json-file")
@@ -124,12 +124,12 @@ fn unchanging() -> Map<String, Value> {
         .set("RuncCommit", none.clone())
         .set("InitCommit", none)
         .set("SecurityOptions", json!(["name=seccomp,profile=builtin"]))
-        .set("CDISpecDirs", json!(swarm_engine::cdi::FOLDERS))
+        .set("CDISpecDirs", json!(swarm_engine::cdi::SPEC_DIRS))
         .set("Warnings", Value::Null);
-    fields(all.build())
+    into_map(info.build())
 }
 
-fn fields(object: Value) -> Map<String, Value> {
+fn into_map(object: Value) -> Map<String, Value> {
     match object {
         Value::Object(fields) => fields,
         _ => Map::new(),
@@ -143,26 +143,26 @@ fn generic(resources: &Resources) -> Value {
     }
 }
 
-fn labels(described: &NodeDescription) -> Vec<String> {
-    let labels = described.engine.iter().flat_map(|engine| &engine.labels);
+fn labels(description: &NodeDescription) -> Vec<String> {
+    let labels = description.engine.iter().flat_map(|engine| &engine.labels);
     labels.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 /// Names by kind, in order.
-fn plugins(described: &NodeDescription) -> Value {
+fn plugins(description: &NodeDescription) -> Value {
     let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for plugin in described.engine.iter().flat_map(|engine| &engine.plugins) {
+    for plugin in description.engine.iter().flat_map(|engine| &engine.plugins) {
         // Docker calls the driver of no network by another name than the network.
         let name = if plugin.name == "none" { "null" } else { &plugin.name };
         kinds.entry(&plugin.kind).or_default().push(name);
     }
     kinds.values_mut().for_each(|names| names.sort_unstable());
-    let of = |kind: &str| kinds.get(kind).cloned().unwrap_or_default();
+    let names_for = |kind: &str| kinds.get(kind).cloned().unwrap_or_default();
     json!({
-        "Volume": of("Volume"),
-        "Network": of("Network"),
+        "Volume": names_for("Volume"),
+        "Network": names_for("Network"),
         "Authorization": null,
-        "Log": of("Log"),
+        "Log": names_for("Log"),
     })
 }
 
@@ -180,28 +180,28 @@ fn registries(insecure: &[String]) -> Value {
 }
 
 /// The node's part in the cluster, and on managers the cluster itself.
-async fn swarm(api: &Api) -> Value {
+async fn swarm_info(api: &Api) -> Value {
     let membership = membership(api).await;
     let managers = membership.remote_managers.iter();
     let managers: Vec<Value> =
         managers.map(|m| json!({ "NodeID": m.node_id, "Addr": m.addr })).collect();
-    let all = Doc::default()
+    let info = ObjectBuilder::default()
         .set("NodeID", membership.node_id.as_str())
-        .set("NodeAddr", host_of(&membership.addr))
-        .set("LocalNodeState", state(&membership))
-        .set("ControlAvailable", manages(&membership))
+        .set("NodeAddr", strip_port(&membership.addr))
+        .set("LocalNodeState", state_name(&membership))
+        .set("ControlAvailable", is_manager(&membership))
         .set("RemoteManagers", if managers.is_empty() { Value::Null } else { managers.into() });
-    if !manages(&membership) {
-        return all.set("Error", membership.error).build();
+    if !is_manager(&membership) {
+        return info.set("Error", membership.error).build();
     }
-    match tokio::time::timeout(CLUSTER_WITHIN, counted(api)).await {
+    match tokio::time::timeout(CLUSTER_INFO_TIMEOUT, cluster_info(api)).await {
         Ok(Ok(mut cluster)) => {
-            let mut all = fields(all.set("Error", "").build());
-            all.append(&mut cluster);
-            all.into()
+            let mut info = into_map(info.set("Error", "").build());
+            info.append(&mut cluster);
+            info.into()
         }
-        Ok(Err(error)) => all.set("Error", error.message).build(),
-        Err(_) => all.set("Error", no_leader(&membership)).build(),
+        Ok(Err(error)) => info.set("Error", error.message).build(),
+        Err(_) => info.set("Error", no_leader(&membership)).build(),
     }
 }
 
@@ -212,16 +212,16 @@ fn no_leader(membership: &InfoResponse) -> String {
     }
 }
 
-async fn counted(api: &Api) -> Result<Map<String, Value>> {
-    let nodes = ask!(api, list_nodes, ListNodesRequest::default())?.nodes;
+async fn cluster_info(api: &Api) -> Result<Map<String, Value>> {
+    let nodes = call!(api, list_nodes, ListNodesRequest::default())?.nodes;
     let managers = nodes.iter().filter(|node| node.role() == NodeRole::Manager).count();
-    let stored = ask!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
-    let all = Doc::default().set("Nodes", nodes.len()).set("Managers", managers);
-    Ok(fields(all.set("Cluster", swarm_docker_json::cluster::info(&stored)).build()))
+    let stored = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
+    let info = ObjectBuilder::default().set("Nodes", nodes.len()).set("Managers", managers);
+    Ok(into_map(info.set("Cluster", swarm_docker_types::cluster::info(&stored)).build()))
 }
 
 /// `ADDRESS` of `ADDRESS:PORT`, without the brackets of IPv6.
-fn host_of(addr: &str) -> &str {
+fn strip_port(addr: &str) -> &str {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
 }
@@ -233,33 +233,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_no_port_and_no_brackets() {
-        assert_eq!(host_of("10.0.0.1:2377"), "10.0.0.1");
-        assert_eq!(host_of("[fd00::1]:2377"), "fd00::1");
-        assert_eq!(host_of(""), "");
+    fn strips_port_and_ipv6_brackets() {
+        assert_eq!(strip_port("10.0.0.1:2377"), "10.0.0.1");
+        assert_eq!(strip_port("[fd00::1]:2377"), "fd00::1");
+        assert_eq!(strip_port(""), "");
     }
 
     #[test]
-    fn plugins_are_told_by_kind_and_in_order() {
+    fn plugins_are_grouped_and_sorted() {
         let plugin = |kind: &str, name: &str| Plugin { kind: kind.into(), name: name.into() };
-        let plugins_of = vec![
+        let installed = vec![
             plugin("Network", "overlay"),
             plugin("Network", "none"),
             plugin("Network", "host"),
             plugin("Volume", "local"),
         ];
-        let engine = EngineDescription { plugins: plugins_of, ..EngineDescription::default() };
-        let described = NodeDescription { engine: Some(engine), ..NodeDescription::default() };
-        let told = plugins(&described);
-        assert_eq!(told["Network"], json!(["host", "null", "overlay"]));
-        assert_eq!(told["Log"], json!([]));
+        let engine = EngineDescription { plugins: installed, ..EngineDescription::default() };
+        let description = NodeDescription { engine: Some(engine), ..NodeDescription::default() };
+        let actual = plugins(&description);
+        assert_eq!(actual["Network"], json!(["host", "null", "overlay"]));
+        assert_eq!(actual["Log"], json!([]));
     }
 
     #[test]
-    fn registries_without_tls_are_told_by_network_or_by_name() {
-        let told = registries(&["127.0.0.0/8".into(), "hub:5000".into()]);
-        assert_eq!(told["InsecureRegistryCIDRs"], json!(["127.0.0.0/8"]));
-        assert_eq!(told["IndexConfigs"]["hub:5000"]["Secure"], json!(false));
-        assert_eq!(told["IndexConfigs"]["docker.io"]["Official"], json!(true));
+    fn insecure_registries_are_listed_by_cidr_or_name() {
+        let actual = registries(&["127.0.0.0/8".into(), "hub:5000".into()]);
+        assert_eq!(actual["InsecureRegistryCIDRs"], json!(["127.0.0.0/8"]));
+        assert_eq!(actual["IndexConfigs"]["hub:5000"]["Secure"], json!(false));
+        assert_eq!(actual["IndexConfigs"]["docker.io"]["Official"], json!(true));
     }
 }

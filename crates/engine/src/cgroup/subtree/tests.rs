@@ -24,64 +24,68 @@ fn hierarchy(controllers: &str, groups: &[(&str, &str)]) -> tempfile::TempDir {
     dir
 }
 
-fn text(root: &Path, file: &str) -> String {
+fn read_file(root: &Path, file: &str) -> String {
     fs::read_to_string(root.join(file)).unwrap()
 }
 
 #[test]
-fn each_group_down_to_the_parent_hands_controllers_on() {
+fn enables_controllers_down_to_parent() {
     let dir = hierarchy("cpu memory", &[("a", ""), ("a/b", "")]);
     prepare(dir.path(), "/system.slice/d.service", "/a/b").unwrap();
     // The last word that was written.
     for group in ["", "a", "a/b"] {
-        assert_eq!(text(&dir.path().join(group), "cgroup.subtree_control"), "+memory", "{group}");
+        assert_eq!(
+            read_file(&dir.path().join(group), "cgroup.subtree_control"),
+            "+memory",
+            "{group}"
+        );
     }
 }
 
 #[test]
-fn what_is_handed_on_already_is_not_written_again() {
+fn skips_already_enabled_controllers() {
     let dir = hierarchy("cpuset cpu memory", &[("a", "")]);
     for group in ["", "a"] {
         let file = dir.path().join(group).join("cgroup.subtree_control");
         fs::write(file, "cpuset cpu memory\n").unwrap();
     }
     prepare(dir.path(), "/", "a").unwrap();
-    assert_eq!(text(dir.path(), "a/cgroup.subtree_control"), "cpuset cpu memory\n");
+    assert_eq!(read_file(dir.path(), "a/cgroup.subtree_control"), "cpuset cpu memory\n");
 }
 
 #[test]
-fn a_daemon_above_the_containers_moves_into_a_leaf() {
+fn moves_daemon_into_leaf_cgroup() {
     let dir = hierarchy("memory", &[("own", "77\n"), ("own/containers", "")]);
-    let problem = prepare(dir.path(), "/own", "own/containers").unwrap_err();
-    assert_eq!(text(dir.path(), "own/daemon/cgroup.procs"), "77");
+    let err = prepare(dir.path(), "/own", "own/containers").unwrap_err();
+    assert_eq!(read_file(dir.path(), "own/daemon/cgroup.procs"), "77");
     // Files do not empty themselves as the kernel's do.
-    assert!(problem.to_string().contains("keeps starting others"), "{problem}");
+    assert!(err.to_string().contains("keeps starting others"), "{err}");
 }
 
 #[test]
-fn a_group_with_processes_of_others_is_refused_by_name() {
+fn rejects_cgroup_with_foreign_processes() {
     let dir = hierarchy("memory", &[("taken", "78\n79\n"), ("taken/containers", "")]);
-    let problem = prepare(dir.path(), "/own", "taken/containers").unwrap_err();
+    let err = prepare(dir.path(), "/own", "taken/containers").unwrap_err();
     let group = dir.path().join("taken").display().to_string();
     let expected = format!(
         "cgroup {group} has processes of its own, 78 for one, and cannot limit groups below it: \
          choose another parent for containers"
     );
-    assert_eq!(problem.to_string(), expected);
+    assert_eq!(err.to_string(), expected);
     assert!(!dir.path().join("taken/daemon").exists());
 }
 
 #[test]
-fn processes_that_cannot_be_seen_are_not_moved() {
+fn does_not_move_processes_outside_pid_namespace() {
     let dir = hierarchy("memory", &[("own", "0\n77\n"), ("own/containers", "")]);
-    let problem = prepare(dir.path(), "/own", "own/containers").unwrap_err();
-    assert!(matches!(problem, SubtreeError::Occupied { .. }), "{problem}");
+    let err = prepare(dir.path(), "/own", "own/containers").unwrap_err();
+    assert!(matches!(err, SubtreeError::Occupied { .. }), "{err}");
     assert!(!dir.path().join("own/daemon").exists());
 }
 
 #[test]
-fn a_hierarchy_that_cannot_be_read_is_named() {
+fn error_includes_unreadable_hierarchy_path() {
     let dir = tempfile::tempdir().unwrap();
-    let problem = prepare(dir.path(), "/", "a").unwrap_err();
-    assert!(problem.to_string().contains(&dir.path().display().to_string()), "{problem}");
+    let err = prepare(dir.path(), "/", "a").unwrap_err();
+    assert!(err.to_string().contains(&dir.path().display().to_string()), "{err}");
 }

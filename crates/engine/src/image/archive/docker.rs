@@ -4,7 +4,9 @@ use std::collections::HashMap;
 
 use serde::Deserialize;
 
-use super::{Contents, Examined, Found, Reader, check_count, check_layers};
+use super::{
+    ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, check_count, check_layers,
+};
 use crate::image::config::ConfigFile;
 use crate::image::error::{ImageError, Result};
 use crate::image::manifest::{Descriptor, Manifest, OCI_CONFIG};
@@ -12,7 +14,7 @@ use crate::image::{Inner, Names, NewImage};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Item {
+pub(super) struct ManifestEntry {
     config: String,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
@@ -20,7 +22,7 @@ pub(super) struct Item {
     layers: Option<Vec<String>>,
 }
 
-impl Item {
+impl ManifestEntry {
     /// The normalised tags.
     pub(super) fn tags(&self) -> Result<Names> {
         let mut names = Names::default();
@@ -37,8 +39,8 @@ impl Item {
 }
 
 /// Parses `manifest.json`, and checks the number of names before anything is done for each of them.
-pub(super) fn items(contents: &Contents) -> Result<Vec<Item>> {
-    let items: Vec<Item> = contents.document("manifest.json")?;
+pub(super) fn items(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
+    let items: Vec<ManifestEntry> = contents.document("manifest.json")?;
     check_count("the number of images in the archive", items.len())?;
     let names: usize = items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
     check_count("the number of names in the archive", names)?;
@@ -46,37 +48,37 @@ pub(super) fn items(contents: &Contents) -> Result<Vec<Item>> {
 }
 
 /// Keeps the content of every image of the archive and makes their manifests.
-pub(super) fn images(contents: &mut Contents, inner: &Inner) -> Result<Vec<Found>> {
+pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
     let items = items(contents)?;
-    let (mut reader, mut examined) = (Reader::new(inner), Examined::new());
+    let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
     // Images of one archive share files.
-    let mut kept: HashMap<String, (String, u64)> = HashMap::new();
-    let mut keep = |name: &str| -> Result<(String, u64)> {
-        let name = contents.follow(name)?;
-        if let Some(known) = kept.get(&name) {
-            return Ok(known.clone());
+    let mut stored: HashMap<String, (String, u64)> = HashMap::new();
+    let mut store = |name: &str| -> Result<(String, u64)> {
+        let name = contents.resolve_links(name)?;
+        if let Some(blob) = stored.get(&name) {
+            return Ok(blob.clone());
         }
-        let blob = contents.keep(inner, &name)?;
-        kept.insert(name, blob.clone());
+        let blob = contents.store_file(inner, &name)?;
+        stored.insert(name, blob.clone());
         Ok(blob)
     };
-    let mut found = Vec::with_capacity(items.len());
+    let mut images = Vec::with_capacity(items.len());
     for item in items {
-        let (config_digest, config_size) = keep(&item.config)?;
+        let (config_digest, config_size) = store(&item.config)?;
         let config = ConfigFile::parse(&reader.read(&config_digest)?)?;
         let layers = item.layers.iter().flatten();
-        let layers = layers.map(|name| keep(name)).collect::<Result<Vec<_>>>()?;
+        let layers = layers.map(|name| store(name)).collect::<Result<Vec<_>>>()?;
         let digests: Vec<String> = layers.iter().map(|(digest, _)| digest.clone()).collect();
-        let compressions = check_layers(inner, &config, &digests, &mut examined)?;
-        let descriptors = layers
-            .into_iter()
-            .zip(compressions)
-            .map(|((digest, size), how)| Descriptor::new(how.layer_media_type(), digest, size));
+        let compressions = check_layers(inner, &config, &digests, &mut layer_cache)?;
+        let descriptors =
+            layers.into_iter().zip(compressions).map(|((digest, size), compression)| {
+                Descriptor::new(compression.layer_media_type(), digest, size)
+            });
         let config = Descriptor::new(OCI_CONFIG, config_digest, config_size);
         let manifest = Manifest::oci(config, descriptors.collect());
-        found.push((store_manifest(inner, &manifest)?, item.tags()?));
+        images.push((store_manifest(inner, &manifest)?, item.tags()?));
     }
-    Ok(found)
+    Ok(images)
 }
 
 /// Stores a manifest and returns its digest.

@@ -5,10 +5,13 @@
 
 use std::collections::HashSet;
 
-use super::{Contents, Examined, Found, Reader, blob_name, check_count, check_layers, docker};
+use super::{
+    ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, blob_name, check_count,
+    check_layers, docker,
+};
 use crate::image::config::ConfigFile;
 use crate::image::error::{ImageError, Result};
-use crate::image::list::MAX_LISTED;
+use crate::image::index::MAX_INDEX_ENTRIES;
 use crate::image::manifest::{Descriptor, Document, Index, Manifest, Platform};
 use crate::image::reference::Reference;
 use crate::image::{Inner, Names};
@@ -16,13 +19,13 @@ use crate::image::{Inner, Names};
 /// An index may point to indexes that point to manifests, and no deeper.
 const MAX_DEPTH: usize = 3;
 /// A whole image name, as BuildKit and containerd write it.
-const NAME: &str = "io.containerd.image.name";
+const IMAGE_NAME: &str = "io.containerd.image.name";
 /// A tag or a whole name.
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 
 /// Keeps the content of every image of the layout. Of one that is for several platforms, the image for this machine gets the
 /// names, and the others are kept with it if all of them are there.
-pub(super) fn images(contents: &mut Contents, inner: &Inner) -> Result<Vec<Found>> {
+pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
     let index: Index = contents.document("index.json")?;
     check_count("the number of images in the archive", index.manifests.len())?;
     let items = if contents.documents.contains_key("manifest.json") {
@@ -30,46 +33,50 @@ pub(super) fn images(contents: &mut Contents, inner: &Inner) -> Result<Vec<Found
     } else {
         Vec::new()
     };
-    let (kept, examined) = (HashSet::new(), Examined::new());
-    let mut layout = Layout { contents, inner, reader: Reader::new(inner), kept, examined };
-    let mut found: Vec<(bool, Found)> = Vec::new();
+    let (stored, layer_cache) = (HashSet::new(), LayerInfoCache::new());
+    let mut layout =
+        Layout { contents, inner, reader: DocumentReader::new(inner), stored, layer_cache };
+    let mut images: Vec<(bool, NamedManifest)> = Vec::new();
     for entry in index.manifests.iter().filter(|entry| entry.is_image()) {
         let (digest, manifest, list) = layout.resolve(entry, 1)?;
-        let is_own = layout.keep_image(&digest, &manifest)?.fits(&Platform::host());
-        let mut names = names(entry);
+        let is_native =
+            layout.store_image(&digest, &manifest)?.is_compatible_with(&Platform::host());
+        let mut names = annotated_names(entry);
         let config = blob_name(&manifest.config.digest)?;
         for item in items.iter().filter(|item| item.config() == config) {
             names.tags.extend(item.tags()?.tags);
         }
         if let Some((digest, index)) = list
             && !names.tags.is_empty()
-            && layout.keep_listed(&index)?
+            && layout.store_index(&index)?
         {
-            names.of_list(digest);
+            names.set_index(digest);
         }
-        let same = |known: &&mut (bool, Found)| known.1.0 == digest && known.1.1.list == names.list;
-        match found.iter_mut().find(same) {
-            Some((_, (_, known))) => {
-                known.tags.extend(names.tags);
-                known.digests.extend(names.digests);
+        let same = |existing: &&mut (bool, NamedManifest)| {
+            existing.1.0 == digest && existing.1.1.list == names.list
+        };
+        match images.iter_mut().find(same) {
+            Some((_, (_, existing))) => {
+                existing.tags.extend(names.tags);
+                existing.digests.extend(names.digests);
             }
-            None => found.push((is_own, (digest, names))),
+            None => images.push((is_native, (digest, names))),
         }
     }
     // If several have a name, it is that of the one for this machine.
-    found.sort_by_key(|(is_own, _)| *is_own);
-    Ok(found.into_iter().map(|(_, found)| found).collect())
+    images.sort_by_key(|(is_native, _)| *is_native);
+    Ok(images.into_iter().map(|(_, image)| image).collect())
 }
 
 /// A manifest with its digest, and the index that led to it.
 type Resolved = (String, Manifest, Option<(String, Index)>);
 
 struct Layout<'a> {
-    contents: &'a mut Contents,
+    contents: &'a mut ArchiveContents,
     inner: &'a Inner,
-    reader: Reader<'a>,
-    kept: HashSet<String>,
-    examined: Examined,
+    reader: DocumentReader<'a>,
+    stored: HashSet<String>,
+    layer_cache: LayerInfoCache,
 }
 
 impl Layout<'_> {
@@ -78,7 +85,7 @@ impl Layout<'_> {
         if depth > MAX_DEPTH {
             return Err(ImageError::Invalid("its indexes are nested too deeply".to_owned()));
         }
-        self.keep(&entry.digest)?;
+        self.store_blob(&entry.digest)?;
         match Document::parse(&self.reader.read(&entry.digest)?)? {
             Document::Manifest(manifest) => Ok((entry.digest.clone(), manifest, None)),
             Document::Index(index) => {
@@ -92,22 +99,22 @@ impl Layout<'_> {
     }
 
     /// Keeps all that an index lists, unless some of it is missing, as in an archive for one platform.
-    fn keep_listed(&mut self, index: &Index) -> Result<bool> {
+    fn store_index(&mut self, index: &Index) -> Result<bool> {
         let mut blobs = Vec::new();
         for entry in &index.manifests {
-            if index.manifests.len() > MAX_LISTED || !self.has(&entry.digest) {
+            if index.manifests.len() > MAX_INDEX_ENTRIES || !self.has(&entry.digest) {
                 return Ok(false);
             }
-            self.keep(&entry.digest)?;
+            self.store_blob(&entry.digest)?;
             let document = Document::parse(&self.reader.read(&entry.digest)?);
             let Ok(Document::Manifest(manifest)) = document else { return Ok(false) };
             blobs.extend(manifest.blobs().map(|blob| blob.digest.clone()));
         }
-        let is_whole = blobs.iter().all(|digest| self.has(digest));
-        if is_whole {
-            blobs.iter().try_for_each(|digest| self.keep(digest))?;
+        let is_complete = blobs.iter().all(|digest| self.has(digest));
+        if is_complete {
+            blobs.iter().try_for_each(|digest| self.store_blob(digest))?;
         }
-        Ok(is_whole)
+        Ok(is_complete)
     }
 
     fn has(&self, digest: &str) -> bool {
@@ -116,48 +123,50 @@ impl Layout<'_> {
     }
 
     /// Tells what the image is for.
-    fn keep_image(&mut self, digest: &str, manifest: &Manifest) -> Result<Platform> {
-        manifest.check_kind()?;
+    fn store_image(&mut self, digest: &str, manifest: &Manifest) -> Result<Platform> {
+        manifest.check_config_type()?;
         for blob in manifest.blobs() {
-            self.keep(&blob.digest)?;
+            self.store_blob(&blob.digest)?;
         }
         let config = ConfigFile::parse(&self.reader.read(&manifest.config.digest)?)
             .map_err(|e| ImageError::Invalid(format!("{digest}: {e}")))?;
         let layers: Vec<String> = manifest.layers.iter().map(|l| l.digest.clone()).collect();
-        check_layers(self.inner, &config, &layers, &mut self.examined)?;
+        check_layers(self.inner, &config, &layers, &mut self.layer_cache)?;
         let ConfigFile { os, architecture, variant, .. } = config;
         Ok(Platform { os, architecture, variant })
     }
 
     /// Takes a blob out of the archive; its name there must be its digest.
-    fn keep(&mut self, digest: &str) -> Result<()> {
-        if self.kept.contains(digest) || self.inner.blobs.has(digest) {
+    fn store_blob(&mut self, digest: &str) -> Result<()> {
+        if self.stored.contains(digest) || self.inner.blobs.has(digest) {
             return Ok(());
         }
         let name = blob_name(digest)?;
         if let Some(staged) = self.contents.files.get(&name) {
-            let what = format!("\"{name}\" of the image archive");
-            crate::image::blobs::verify(&what, digest, &staged.digest)?;
+            let subject = format!("\"{name}\" of the image archive");
+            crate::image::blobs::verify(&subject, digest, &staged.digest)?;
         }
-        self.contents.keep(self.inner, &name)?;
-        self.kept.insert(digest.to_owned());
+        self.contents.store_file(self.inner, &name)?;
+        self.stored.insert(digest.to_owned());
         Ok(())
     }
 }
 
 /// What the annotations call the image. A bare tag names nothing by itself.
-fn names(entry: &Descriptor) -> Names {
+fn annotated_names(entry: &Descriptor) -> Names {
     let annotation = |key: &str| entry.annotations.get(key).map(String::as_str);
-    let given = annotation(REF_NAME);
-    let whole = annotation(NAME).or(given.filter(|name| name.contains(['/', ':'])));
+    let ref_name = annotation(REF_NAME);
+    let full_name = annotation(IMAGE_NAME).or(ref_name.filter(|name| name.contains(['/', ':'])));
     // What is no name is somebody else's business.
-    let known = whole.and_then(|name| Reference::parse(name).ok());
-    let Some(known) = known.filter(|name| name.digest.is_none()) else { return Names::default() };
+    let reference = full_name.and_then(|name| Reference::parse(name).ok());
+    let Some(reference) = reference.filter(|name| name.digest.is_none()) else {
+        return Names::default();
+    };
     // Tools that know only the second annotation change only that if they give the image another tag.
-    let tag = given.filter(|tag| !tag.contains(['/', ':', '@']));
-    let other =
-        tag.and_then(|tag| Reference::parse(&format!("{}:{tag}", known.familiar_name())).ok());
-    Names { tags: [other.unwrap_or(known).familiar()].into(), ..Names::default() }
+    let tag = ref_name.filter(|tag| !tag.contains(['/', ':', '@']));
+    let retagged =
+        tag.and_then(|tag| Reference::parse(&format!("{}:{tag}", reference.familiar_name())).ok());
+    Names { tags: [retagged.unwrap_or(reference).familiar()].into(), ..Names::default() }
 }
 
 #[cfg(test)]
@@ -165,18 +174,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_is_called_by_what_is_a_name_of_its_annotations() {
+    fn derives_image_name_from_annotations() {
         let named = |all: &[(&str, &str)]| {
             let mut entry = Descriptor::new("", String::new(), 0);
             let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
             entry.annotations = all.iter().map(owned).collect();
-            names(&entry).tags.pop_first().unwrap_or_default()
+            annotated_names(&entry).tags.pop_first().unwrap_or_default()
         };
-        assert_eq!(named(&[(NAME, "docker.io/library/app:1"), (REF_NAME, "1")]), "app:1");
-        assert_eq!(named(&[(NAME, "docker.io/library/app:1"), (REF_NAME, "new")]), "app:new");
+        assert_eq!(named(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "1")]), "app:1");
+        assert_eq!(named(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "new")]), "app:new");
         assert_eq!(named(&[(REF_NAME, "r.example/app:2")]), "r.example/app:2");
-        for nameless in ["1", "Grüße/x:1", "a/b:c+d", "x:1@y"] {
-            assert_eq!(named(&[(REF_NAME, nameless)]), "", "{nameless}");
+        for invalid in ["1", "Grüße/x:1", "a/b:c+d", "x:1@y"] {
+            assert_eq!(named(&[(REF_NAME, invalid)]), "", "{invalid}");
         }
     }
 }

@@ -5,19 +5,19 @@ use std::path::Path;
 use super::{Empty, Healthcheck, ImageConfig};
 use crate::image::error::{ImageError, Result};
 
-const KNOWN: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, \
+const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, \
      VOLUME or WORKDIR";
 /// What images cannot have carried out when others are built on them.
-const NO_TRIGGERS: [&str; 3] = ["FROM", "MAINTAINER", "ONBUILD"];
+const FORBIDDEN_TRIGGERS: [&str; 3] = ["FROM", "MAINTAINER", "ONBUILD"];
 /// Most ports of one range. An image that exposes more means all of them.
 const MAX_PORTS: u16 = 1000;
 
 impl ImageConfig {
     /// Carries out instructions, each on a line of its own.
-    pub fn change(&mut self, instructions: &[impl AsRef<str>]) -> Result<()> {
+    pub fn apply_changes(&mut self, instructions: &[impl AsRef<str>]) -> Result<()> {
         let lines = instructions.iter().flat_map(|text| text.as_ref().lines()).map(str::trim);
         for line in lines.filter(|line| !line.is_empty()) {
-            self.carry_out(line).map_err(|reason| {
+            self.apply_instruction(line).map_err(|reason| {
                 let change = line.to_owned();
                 ImageError::InvalidChange { change, reason }
             })?;
@@ -25,40 +25,40 @@ impl ImageConfig {
         Ok(())
     }
 
-    fn carry_out(&mut self, line: &str) -> Result<(), String> {
+    fn apply_instruction(&mut self, line: &str) -> Result<(), String> {
         let (instruction, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         let value = value.trim();
         match instruction.to_ascii_uppercase().as_str() {
             "ONBUILD" => {
                 let name = value.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
-                if NO_TRIGGERS.contains(&name.as_str()) {
+                if FORBIDDEN_TRIGGERS.contains(&name.as_str()) {
                     return Err(format!("{name} isn't allowed as an ONBUILD trigger"));
                 }
                 self.on_build.push(value.to_owned());
             }
-            "CMD" => self.cmd = command(value)?,
-            "ENTRYPOINT" => self.entrypoint = command(value)?,
+            "CMD" => self.cmd = parse_command(value)?,
+            "ENTRYPOINT" => self.entrypoint = parse_command(value)?,
             "ENV" => {
-                for (name, value) in pairs(value)? {
+                for (name, value) in parse_pairs(value)? {
                     self.set_variable(format!("{name}={value}"))?;
                 }
             }
             "EXPOSE" => {
-                words(value)?.iter().try_for_each(|port| self.expose(port))?;
+                tokenize(value)?.iter().try_for_each(|port| self.expose(port))?;
             }
-            "HEALTHCHECK" => self.healthcheck = Some(healthcheck(value)?),
-            "LABEL" => self.labels.extend(pairs(value)?),
-            "STOPSIGNAL" => self.stop_signal = word(value)?,
-            "USER" => self.user = word(value)?,
+            "HEALTHCHECK" => self.healthcheck = Some(parse_healthcheck(value)?),
+            "LABEL" => self.labels.extend(parse_pairs(value)?),
+            "STOPSIGNAL" => self.stop_signal = parse_single_arg(value)?,
+            "USER" => self.user = parse_single_arg(value)?,
             "VOLUME" => {
-                let paths = list(value).map_or_else(|| words(value), Ok)?;
+                let paths = parse_json_array(value).map_or_else(|| tokenize(value), Ok)?;
                 self.volumes.extend(paths.into_iter().map(|path| (path, Empty {})));
             }
             "WORKDIR" => {
-                let path = Path::new("/").join(&self.working_dir).join(word(value)?);
+                let path = Path::new("/").join(&self.working_dir).join(parse_single_arg(value)?);
                 self.working_dir = path.to_string_lossy().into_owned();
             }
-            _ => return Err(format!("want {KNOWN}")),
+            _ => return Err(format!("want {SUPPORTED_INSTRUCTIONS}")),
         }
         if value.is_empty() { Err("it says nothing".to_owned()) } else { Ok(()) }
     }
@@ -67,19 +67,19 @@ impl ImageConfig {
 impl ImageConfig {
     /// Notes that containers listen at a port: `80`, `53/udp` or `8000-8010/tcp`.
     pub fn expose(&mut self, port: &str) -> Result<(), String> {
-        self.exposed_ports.extend(ports(port)?.map(|port| (port, Empty {})));
+        self.exposed_ports.extend(parse_ports(port)?.map(|port| (port, Empty {})));
         Ok(())
     }
 }
 
-fn list(value: &str) -> Option<Vec<String>> {
+fn parse_json_array(value: &str) -> Option<Vec<String>> {
     serde_json::from_str(value).ok()
 }
 
 /// A command: a JSON list of its words, or else a line for the shell.
-fn command(value: &str) -> Result<Vec<String>, String> {
-    match list(value) {
-        Some(words) => Ok(words),
+fn parse_command(value: &str) -> Result<Vec<String>, String> {
+    match parse_json_array(value) {
+        Some(args) => Ok(args),
         None if value.starts_with('[') && value.ends_with(']') => {
             Err("a list must be JSON, with its words between double quotes".to_owned())
         }
@@ -87,11 +87,11 @@ fn command(value: &str) -> Result<Vec<String>, String> {
     }
 }
 
-fn healthcheck(value: &str) -> Result<Healthcheck, String> {
+fn parse_healthcheck(value: &str) -> Result<Healthcheck, String> {
     let test = match value.split_once(char::is_whitespace).unwrap_or((value, "")) {
         ("NONE", "") => vec!["NONE".to_owned()],
-        ("CMD", line) if !line.trim().is_empty() => match list(line) {
-            Some(words) => [vec!["CMD".to_owned()], words].concat(),
+        ("CMD", line) if !line.trim().is_empty() => match parse_json_array(line) {
+            Some(args) => [vec!["CMD".to_owned()], args].concat(),
             None => vec!["CMD-SHELL".to_owned(), line.trim().to_owned()],
         },
         (flag, _) if flag.starts_with("--") => return Err(format!("{flag} is not supported")),
@@ -101,15 +101,15 @@ fn healthcheck(value: &str) -> Result<Healthcheck, String> {
 }
 
 /// `80`, `53/udp` or `8000-8010/tcp`
-fn ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
-    let wrong = || format!("{text} is not a port, as 80, 53/udp or 8000-8010");
+fn parse_ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
+    let invalid = || format!("{text} is not a port, as 80, 53/udp or 8000-8010");
     let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let number = |text: &str| text.parse::<u16>().map_err(|_| wrong());
+    let number = |text: &str| text.parse::<u16>().map_err(|_| invalid());
     let (first, last) = (number(first)?, number(last)?);
     let protocol = protocol.to_ascii_lowercase();
     if first > last || !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
-        return Err(wrong());
+        return Err(invalid());
     }
     if last - first >= MAX_PORTS {
         return Err(format!("{text} are more than {MAX_PORTS} ports"));
@@ -118,53 +118,53 @@ fn ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
 }
 
 /// `NAME=VALUE NAME=VALUE…`, or `NAME VALUE` for one whose value may have spaces.
-fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
+fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     let first = text.split(char::is_whitespace).next().unwrap_or_default();
     if !first.contains('=') {
         let (name, value) =
             text.split_once(char::is_whitespace).ok_or("want NAME=VALUE".to_owned())?;
         return Ok(vec![(name.to_owned(), value.trim().to_owned())]);
     }
-    let pair = |word: String| match word.split_once('=') {
+    let parse_pair = |token: String| match token.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(format!("\"{word}\" is not NAME=VALUE: a value with spaces needs quotes")),
+        _ => Err(format!("\"{token}\" is not NAME=VALUE: a value with spaces needs quotes")),
     };
-    words(text)?.into_iter().map(pair).collect()
+    tokenize(text)?.into_iter().map(parse_pair).collect()
 }
 
 /// A single word.
-fn word(text: &str) -> Result<String, String> {
-    match <[String; 1]>::try_from(words(text)?) {
-        Ok([word]) => Ok(word),
-        Err(words) => Err(format!("want one word, not {}", words.len())),
+fn parse_single_arg(text: &str) -> Result<String, String> {
+    match <[String; 1]>::try_from(tokenize(text)?) {
+        Ok([token]) => Ok(token),
+        Err(tokens) => Err(format!("want one word, not {}", tokens.len())),
     }
 }
 
 /// The words of a text. Quotes keep spaces in a word, and a backslash keeps the letter after it.
-fn words(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        match (quote, letter) {
-            (Some(open), _) if letter == open => quote = None,
+fn tokenize(text: &str) -> Result<Vec<String>, String> {
+    let (mut tokens, mut token, mut quote) = (Vec::new(), None::<String>, None);
+    let mut chars = text.chars();
+    while let Some(ch) = chars.next() {
+        match (quote, ch) {
+            (Some(open), _) if ch == open => quote = None,
             (None, '"' | '\'') => {
-                quote = Some(letter);
-                word.get_or_insert_default();
+                quote = Some(ch);
+                token.get_or_insert_default();
             }
-            (None, _) if letter.is_whitespace() => words.extend(word.take()),
+            (None, _) if ch.is_whitespace() => tokens.extend(token.take()),
             (None | Some('"'), '$') => {
                 return Err("variables are not filled in: write \\$ for a dollar sign".to_owned());
             }
             (None | Some('"'), '\\') => {
-                word.get_or_insert_default().extend(letters.next());
+                token.get_or_insert_default().extend(chars.next());
             }
-            _ => word.get_or_insert_default().push(letter),
+            _ => token.get_or_insert_default().push(ch),
         }
     }
-    words.extend(word);
+    tokens.extend(token);
     match quote {
         Some(open) => Err(format!("the quote {open} is not closed")),
-        None => Ok(words),
+        None => Ok(tokens),
     }
 }
 
@@ -172,15 +172,15 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 mod tests {
     use super::*;
 
-    fn changed(lines: &[&str]) -> ImageConfig {
+    fn config_from(lines: &[&str]) -> ImageConfig {
         let mut config = ImageConfig::default();
-        config.change(lines).unwrap();
+        config.apply_changes(lines).unwrap();
         config
     }
 
     #[test]
-    fn instructions_are_read_as_in_a_dockerfile() {
-        let config = changed(&[
+    fn applies_dockerfile_instructions() {
+        let config = config_from(&[
             "CMD [\"sh\", \"-c\"]\nentrypoint exec run",
             "ENV A=1 B='x y' C=\\$HOME",
             "ENV D it is long",
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_changed_is_refused_with_its_reason() {
+    fn rejects_invalid_instructions() {
         for (line, reason) in [
             ("RUN x", "want CMD, ENTRYPOINT"),
             ("ONBUILD from x", "FROM isn't allowed as an ONBUILD trigger"),
@@ -220,7 +220,7 @@ mod tests {
             ("EXPOSE 1-65535", "more than 1000 ports"),
             ("USER a b", "one word"),
         ] {
-            let error = ImageConfig::default().change(&[line]).unwrap_err().to_string();
+            let error = ImageConfig::default().apply_changes(&[line]).unwrap_err().to_string();
             assert!(error.starts_with("invalid change") && error.contains(reason), "{error}");
         }
     }

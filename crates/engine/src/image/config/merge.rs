@@ -5,8 +5,8 @@ use super::limits::MAX_VARIABLES;
 
 impl ImageConfig {
     /// These values, and those of `base` where this says nothing. An entrypoint discards the command of `base`.
-    pub fn over(mut self, base: Self) -> Self {
-        let text = |own: String, base: String| if own.is_empty() { base } else { own };
+    pub fn with_defaults(mut self, base: Self) -> Self {
+        let or_base = |value: String, base: String| if value.is_empty() { base } else { value };
         if self.entrypoint.is_empty() {
             self.cmd = if self.cmd.is_empty() { base.cmd } else { self.cmd };
             self.entrypoint = base.entrypoint;
@@ -18,9 +18,9 @@ impl ImageConfig {
         self.labels.extend(labels);
         self.exposed_ports.extend(base.exposed_ports);
         self.volumes.extend(base.volumes);
-        self.user = text(self.user, base.user);
-        self.working_dir = text(self.working_dir, base.working_dir);
-        self.stop_signal = text(self.stop_signal, base.stop_signal);
+        self.user = or_base(self.user, base.user);
+        self.working_dir = or_base(self.working_dir, base.working_dir);
+        self.stop_signal = or_base(self.stop_signal, base.stop_signal);
         self.healthcheck = self.healthcheck.or(base.healthcheck);
         if self.shell.is_empty() {
             self.shell = base.shell;
@@ -39,10 +39,10 @@ impl ImageConfig {
 
     fn replace_variable(&mut self, variable: String) {
         let name = variable.split('=').next();
-        let at = self.env.iter().position(|known| known.split('=').next() == name);
-        match (at, variable.contains('=')) {
-            (Some(at), true) => self.env[at] = variable,
-            (Some(at), false) => drop(self.env.remove(at)),
+        let index = self.env.iter().position(|existing| existing.split('=').next() == name);
+        match (index, variable.contains('=')) {
+            (Some(index), true) => self.env[index] = variable,
+            (Some(index), false) => drop(self.env.remove(index)),
             (None, true) => self.env.push(variable),
             (None, false) => {}
         }
@@ -54,20 +54,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_said_stays_and_an_entrypoint_discards_the_command() {
-        let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    fn inherits_unset_fields_and_entrypoint_resets_cmd() {
+        let split = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let base = ImageConfig {
-            entrypoint: words("/entry"),
-            cmd: words("serve"),
-            env: words("A=1 B=2 C=3"),
+            entrypoint: split("/entry"),
+            cmd: split("serve"),
+            env: split("A=1 B=2 C=3"),
             user: "web".into(),
             ..ImageConfig::default()
         };
-        let own = ImageConfig { cmd: words("check"), env: words("B=9 C"), ..Default::default() };
-        let merged = own.over(base.clone());
-        assert_eq!((merged.entrypoint, merged.cmd), (words("/entry"), words("check")));
-        assert_eq!((merged.env, merged.user.as_str()), (words("A=1 B=9"), "web"));
-        let own = ImageConfig { entrypoint: words("sh"), ..ImageConfig::default() };
-        assert!(own.over(base).cmd.is_empty());
+        let overrides =
+            ImageConfig { cmd: split("check"), env: split("B=9 C"), ..Default::default() };
+        let merged = overrides.with_defaults(base.clone());
+        assert_eq!((merged.entrypoint, merged.cmd), (split("/entry"), split("check")));
+        assert_eq!((merged.env, merged.user.as_str()), (split("A=1 B=9"), "web"));
+        let overrides = ImageConfig { entrypoint: split("sh"), ..ImageConfig::default() };
+        assert!(overrides.with_defaults(base).cmd.is_empty());
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::image::tests::fixture::{RawTar, load, store};
 
 #[tokio::test]
-async fn registry_takes_precedence_over_a_local_tag() {
+async fn registry_takes_precedence_over_local_tag() {
     let registry = RegistryProcess::start(false).await.expect("docker-registry is installed");
     let name = registry.name("app:1");
     let (_dir, images) = store().await;

@@ -9,24 +9,24 @@ use bytes::Bytes;
 use tokio::fs;
 use tokio::sync::mpsc;
 
-use super::part::{Part, Turn};
+use super::partial_file::{PartialFile, WriteLock};
 use crate::image::blobs::MAX_BLOB;
 use crate::image::blocking;
-use crate::image::error::{Doing, ImageError, Result};
+use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::manifest::Descriptor;
-use crate::image::registry::{BlobStream, Registry, patience};
+use crate::image::registry::{BlobStream, Registry, retry};
 
 /// Attempts without progress in a row after which a download fails.
-const MAX_FRUITLESS: u32 = 4;
+const MAX_STALLED_ATTEMPTS: u32 = 4;
 /// Wait after the first attempt without progress. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// Bytes that a registry must send within [`PROGRESS_WINDOW`]. A registry that sends less could keep a pull waiting for ever.
 const MIN_PROGRESS: u64 = 64 * 1024;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
 /// Bytes between two reports of progress.
-const REPORT_EVERY: u64 = 256 * 1024;
+const REPORT_INTERVAL_BYTES: u64 = 256 * 1024;
 /// Pieces that wait for the disk, each as long as what came at once: some kilobytes.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 pub(super) struct Download<'a> {
     pub registry: &'a Registry,
@@ -35,16 +35,16 @@ pub(super) struct Download<'a> {
     pub part: PathBuf,
     /// The blob's path in the content store.
     pub path: PathBuf,
-    pub turn: Turn,
+    pub lock: WriteLock,
 }
 
 impl Download<'_> {
     /// Fetches until the blob is complete. Calls `on_bytes` with the number of bytes received so far.
     pub(super) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
         if self.blob.size > MAX_BLOB {
-            return Err(ImageError::OverLimit { what: self.what(), limit: MAX_BLOB });
+            return Err(ImageError::LimitExceeded { subject: self.subject(), limit: MAX_BLOB });
         }
-        let mut fruitless = 0;
+        let mut stalled_attempts = 0;
         loop {
             let before = self.length().await;
             match self.attempt(on_bytes).await {
@@ -58,29 +58,32 @@ impl Download<'_> {
                 }
                 Err(error) if !is_transient(&error) => return Err(error),
                 Err(error) => {
-                    let is_fruitful = self.length().await > before + MIN_PROGRESS;
-                    fruitless = if is_fruitful { 0 } else { fruitless + 1 };
-                    if fruitless == MAX_FRUITLESS {
+                    let progressed = self.length().await > before + MIN_PROGRESS;
+                    stalled_attempts = if progressed { 0 } else { stalled_attempts + 1 };
+                    if stalled_attempts == MAX_STALLED_ATTEMPTS {
                         return Err(error);
                     }
                     tracing::debug!(digest = self.blob.digest, %error, "retrying a download");
-                    let told = match &error {
-                        ImageError::Busy { wait, .. } => wait.unwrap_or_default(),
+                    let retry_after = match &error {
+                        ImageError::Busy { retry_after, .. } => retry_after.unwrap_or_default(),
                         _ => Duration::ZERO,
                     };
-                    if told > patience::LONGEST {
+                    if retry_after > retry::MAX_RETRY_AFTER {
                         return Err(error);
                     }
-                    tokio::time::sleep(told.max(FIRST_PAUSE * 2_u32.pow(fruitless))).await;
+                    tokio::time::sleep(
+                        retry_after.max(INITIAL_BACKOFF * 2_u32.pow(stalled_attempts)),
+                    )
+                    .await;
                 }
             }
         }
     }
 
     async fn attempt(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
-        let (path, limit, doing, turn) =
-            (self.part.clone(), self.blob.size, self.doing(), self.turn.clone());
-        let mut part = blocking(move || Part::open(&path, limit, doing, turn)).await?;
+        let (path, limit, context, lock) =
+            (self.part.clone(), self.blob.size, self.context(), self.lock.clone());
+        let mut part = blocking(move || PartialFile::open(&path, limit, context, lock)).await?;
         if part.length < self.blob.size {
             let stream = self.registry.blob(self.blob, part.length).await?;
             if !stream.resumed && part.length > 0 {
@@ -88,44 +91,44 @@ impl Download<'_> {
             }
             part = self.receive(stream, part, on_bytes).await?;
         }
-        let (what, blob, target) = (self.what(), self.blob.clone(), self.path.clone());
-        blocking(move || part.finish(&what, &blob, &target)).await
+        let (subject, blob, target) = (self.subject(), self.blob.clone(), self.path.clone());
+        blocking(move || part.finish(&subject, &blob, &target)).await
     }
 
     /// Appends what comes. Gives the whole file, or else leaves what has come.
     async fn receive(
         &self,
         stream: BlobStream,
-        part: Part,
+        part: PartialFile,
         on_bytes: &(impl Fn(u64) + Send + Sync),
-    ) -> Result<Part> {
-        let (sender, pieces) = mpsc::channel(QUEUE);
+    ) -> Result<PartialFile> {
+        let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let length = part.length;
-        let (written, came) = tokio::join!(
-            blocking(move || part.append(pieces)),
-            self.pass_on(stream, length, sender, on_bytes)
+        let (written, received) = tokio::join!(
+            blocking(move || part.append(chunks)),
+            self.forward(stream, length, sender, on_bytes)
         );
         let part = written?;
-        if let Err(ImageError::OverLimit { .. }) = came {
-            fs::remove_file(&self.part).await.doing(|| self.doing())?;
+        if let Err(ImageError::LimitExceeded { .. }) = received {
+            fs::remove_file(&self.part).await.context(|| self.context())?;
         }
         // All bytes may have arrived, whatever the connection's end was. The digest is verified later.
         if part.length < self.blob.size {
-            let ended = || self.broken("the connection ended early".to_owned());
-            return came.and_then(|()| Err(ended()));
+            let closed_early = || self.registry_error("the connection ended early".to_owned());
+            return received.and_then(|()| Err(closed_early()));
         }
-        match came {
-            Err(error @ ImageError::OverLimit { .. }) => Err(error),
+        match received {
+            Err(error @ ImageError::LimitExceeded { .. }) => Err(error),
             _ => Ok(part),
         }
     }
 
     /// Passes the stream's bytes on, as far as it goes and they are taken.
-    async fn pass_on(
+    async fn forward(
         &self,
         mut stream: BlobStream,
         mut length: u64,
-        to: mpsc::Sender<Bytes>,
+        sender: mpsc::Sender<Bytes>,
         on_bytes: &(impl Fn(u64) + Send + Sync),
     ) -> Result<()> {
         let mut reported = length;
@@ -134,25 +137,28 @@ impl Download<'_> {
         loop {
             let bytes = match stream.next().await {
                 Ok(None) => return Ok(()),
-                Err(reason) => return Err(self.broken(reason)),
+                Err(reason) => return Err(self.registry_error(reason)),
                 Ok(Some(bytes)) => bytes,
             };
             length += bytes.len() as u64;
             if length > self.blob.size {
-                return Err(ImageError::OverLimit { what: self.what(), limit: self.blob.size });
+                return Err(ImageError::LimitExceeded {
+                    subject: self.subject(),
+                    limit: self.blob.size,
+                });
             }
-            if to.send(bytes).await.is_err() {
+            if sender.send(bytes).await.is_err() {
                 // Whoever writes says why.
                 return Ok(());
             }
-            if length - reported >= REPORT_EVERY || length == self.blob.size {
+            if length - reported >= REPORT_INTERVAL_BYTES || length == self.blob.size {
                 reported = length;
                 on_bytes(reported);
             }
             if window.1.elapsed() >= PROGRESS_WINDOW {
                 if length < window.0 + MIN_PROGRESS {
                     let reason = format!("it sends less than {MIN_PROGRESS} bytes a minute");
-                    return Err(self.broken(reason));
+                    return Err(self.registry_error(reason));
                 }
                 window = (length, Instant::now());
             }
@@ -163,15 +169,15 @@ impl Download<'_> {
         fs::metadata(&self.part).await.map_or(0, |meta| meta.len())
     }
 
-    fn what(&self) -> String {
+    fn subject(&self) -> String {
         format!("blob {} of {}", self.blob.digest, self.registry.reference())
     }
 
-    fn doing(&self) -> String {
-        format!("store {}", self.what())
+    fn context(&self) -> String {
+        format!("store {}", self.subject())
     }
 
-    fn broken(&self, reason: String) -> ImageError {
+    fn registry_error(&self, reason: String) -> ImageError {
         let reference = self.registry.reference();
         let (registry, reference) = (reference.registry.clone(), reference.to_string());
         ImageError::Registry { registry, reference, reason }

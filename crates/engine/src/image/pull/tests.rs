@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::image::ImageError;
-use crate::image::digest::of_bytes;
+use crate::image::digest::from_bytes;
 use crate::image::manifest::{
     DOCKER_MANIFEST, Index, LAYER, LAYER_GZIP, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST,
 };
@@ -98,19 +98,24 @@ fn spawn(dir: &Path, port: u16, with_password: bool) -> std::io::Result<Child> {
 }
 
 /// What the tests put into a registry.
-pub(super) struct Pushed {
+pub(super) struct PushedImage {
     manifest: Vec<u8>,
     pub digest: String,
     layer: Vec<u8>,
 }
 
 /// Pushes an image of one layer, whose file holds `content`.
-pub(super) async fn push(name: &str, architecture: &str, content: &[u8], gzip: bool) -> Pushed {
+pub(super) async fn push(
+    name: &str,
+    architecture: &str,
+    content: &[u8],
+    gzip: bool,
+) -> PushedImage {
     let tar = RawTar::default().file("content", content).finish();
     push_layer(name, architecture, &tar, gzip).await
 }
 
-async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> Pushed {
+async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> PushedImage {
     let layer = if gzip {
         let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         std::io::Write::write_all(&mut gz, tar).unwrap();
@@ -120,13 +125,13 @@ async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> P
     };
     let config = serde_json::json!({
         "architecture": architecture, "os": "linux", "config": { "Cmd": [architecture] },
-        "rootfs": { "type": "layers", "diff_ids": [of_bytes(tar)] },
+        "rootfs": { "type": "layers", "diff_ids": [from_bytes(tar)] },
     })
     .to_string()
     .into_bytes();
     let kind = if gzip { LAYER_GZIP } else { LAYER };
-    let config_entry = Descriptor::new(OCI_CONFIG, of_bytes(&config), config.len() as u64);
-    let layer_entry = Descriptor::new(kind, of_bytes(&layer), layer.len() as u64);
+    let config_entry = Descriptor::new(OCI_CONFIG, from_bytes(&config), config.len() as u64);
+    let layer_entry = Descriptor::new(kind, from_bytes(&layer), layer.len() as u64);
     let mut manifest = Manifest::oci(config_entry, vec![layer_entry]);
     if gzip {
         manifest.media_type = Some(DOCKER_MANIFEST.to_owned());
@@ -136,24 +141,24 @@ async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> P
     }
     let manifest_bytes = serde_json::to_vec(&manifest).unwrap();
     push_manifest(name, &manifest_bytes, manifest.media_type.as_deref().unwrap()).await;
-    Pushed { digest: of_bytes(&manifest_bytes), manifest: manifest_bytes, layer }
+    PushedImage { digest: from_bytes(&manifest_bytes), manifest: manifest_bytes, layer }
 }
 
 async fn push_blob(name: &str, blob: &[u8]) {
     let (repository, _) = address(name);
     let start = Client::new().post(format!("{repository}/blobs/uploads/")).send().await.unwrap();
-    let place = start.headers()[LOCATION].to_str().unwrap();
-    let url = Url::parse_with_params(place, [("digest", of_bytes(blob))]).unwrap();
-    let kept = Client::new().put(url).body(blob.to_vec()).send().await.unwrap();
-    assert!(kept.status().is_success(), "{kept:?}");
+    let location = start.headers()[LOCATION].to_str().unwrap();
+    let url = Url::parse_with_params(location, [("digest", from_bytes(blob))]).unwrap();
+    let response = Client::new().put(url).body(blob.to_vec()).send().await.unwrap();
+    assert!(response.status().is_success(), "{response:?}");
 }
 
 async fn push_manifest(name: &str, bytes: &[u8], media_type: &str) {
     let (repository, tag) = address(name);
     let request = Client::new().put(format!("{repository}/manifests/{tag}"));
     let request = request.header(CONTENT_TYPE, media_type).body(bytes.to_vec());
-    let kept = request.send().await.unwrap();
-    assert!(kept.status().is_success(), "{kept:?}");
+    let response = request.send().await.unwrap();
+    assert!(response.status().is_success(), "{response:?}");
 }
 
 /// Where the repository of an image is, and its tag.
@@ -177,14 +182,14 @@ fn noise(length: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_image_is_pulled_by_tag_and_by_digest_and_runs_from_its_layers() {
+async fn pulls_and_unpacks_by_tag_and_digest() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let name = registry.name("team/app:1");
     let pushed = push(&name, "amd64", b"hello", true).await;
     let (_dir, images) = store().await;
     let steps = Mutex::new(Vec::new());
-    let note = |progress: PullProgress| steps.lock().push(progress.step);
-    let image = images.pull(&name, PullOptions::default(), note).await.unwrap();
+    let on_progress = |progress: PullProgress| steps.lock().push(progress.step);
+    let image = images.pull(&name, PullOptions::default(), on_progress).await.unwrap();
     assert_eq!((&image.digest, &image.repo_tags), (&pushed.digest, &vec![name.clone()]));
     assert_eq!(steps.lock().last(), Some(&PullStep::Unpacking));
     let dirs = images.unpacked(&image).await.unwrap();
@@ -198,7 +203,7 @@ async fn an_image_is_pulled_by_tag_and_by_digest_and_runs_from_its_layers() {
 }
 
 #[tokio::test]
-async fn an_image_that_cannot_be_unpacked_takes_no_name_and_no_room() {
+async fn failed_unpack_leaves_no_tag_or_blobs() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let name = registry.name("app:1");
     let good = push(&name, "amd64", b"good", false).await;
@@ -206,8 +211,8 @@ async fn an_image_that_cannot_be_unpacked_takes_no_name_and_no_room() {
     pull(&images, &name).await.unwrap();
     let blobs = dir.path().join("images/blobs/sha256");
     let before = count(&blobs);
-    let evil = RawTar::default().file("../evil", b"x").finish();
-    push_layer(&name, "amd64", &evil, false).await;
+    let malicious = RawTar::default().file("../evil", b"x").finish();
+    push_layer(&name, "amd64", &malicious, false).await;
     let error = pull(&images, &name).await.unwrap_err();
     assert!(matches!(error, ImageError::UnsafeEntry { .. }), "{error}");
     assert_eq!(images.get(&name).await.unwrap().digest, good.digest);
@@ -215,7 +220,7 @@ async fn an_image_that_cannot_be_unpacked_takes_no_name_and_no_room() {
 }
 
 #[tokio::test]
-async fn an_index_leads_to_the_image_for_the_platform() {
+async fn selects_platform_from_index() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let mut manifests = Vec::new();
     for architecture in ["riscv64", "amd64", "arm64"] {
@@ -235,9 +240,9 @@ async fn an_index_leads_to_the_image_for_the_platform() {
     let (_dir, images) = store().await;
     let image = pull(&images, &name).await.unwrap();
     assert_eq!(image.config.cmd, [Platform::host().architecture]);
-    let pinned = format!("{name}@{}", of_bytes(&bytes));
+    let pinned = format!("{name}@{}", from_bytes(&bytes));
     assert_eq!(images.get(&pinned).await.unwrap().id, image.id);
-    assert_eq!(images.commit(&pinned, &of_bytes(&bytes), None).await.unwrap().id, image.id);
+    assert_eq!(images.commit(&pinned, &from_bytes(&bytes), None).await.unwrap().id, image.id);
 
     let sparc = Platform { os: "linux".into(), architecture: "sparc64".into(), variant: None };
     let options = PullOptions { platform: Some(sparc), ..PullOptions::default() };
@@ -247,13 +252,13 @@ async fn an_index_leads_to_the_image_for_the_platform() {
 }
 
 #[tokio::test]
-async fn what_a_registry_lacks_is_not_found_and_named() {
+async fn missing_image_returns_not_found() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let there = registry.name("app:1");
-    push(&there, "amd64", b"x", false).await;
+    let existing = registry.name("app:1");
+    push(&existing, "amd64", b"x", false).await;
     let (_dir, images) = store().await;
-    let wrong = format!("{}@{}", registry.name("app"), of_bytes(b"wrong"));
-    for name in [registry.name("nobody/nothing:1"), registry.name("app:2"), wrong] {
+    let unknown_digest = format!("{}@{}", registry.name("app"), from_bytes(b"wrong"));
+    for name in [registry.name("nobody/nothing:1"), registry.name("app:2"), unknown_digest] {
         let error = pull(&images, &name).await.unwrap_err();
         assert!(matches!(error, ImageError::NotInRegistry { .. }), "{error}");
         let start = format!("image not found: {name}: registry 127.0.0.1:{}", registry.port);
@@ -266,34 +271,34 @@ async fn what_a_registry_lacks_is_not_found_and_named() {
 }
 
 #[tokio::test]
-async fn a_registry_with_passwords_refuses_wrong_ones_and_takes_right_ones() {
+async fn validates_basic_auth_credentials() {
     let Some(registry) = RegistryProcess::start(true).await else { return };
     let (_dir, images) = store().await;
     let name = registry.name("app:1");
-    let with = |password: &str| {
+    let with_password = |password: &str| {
         let (user, password) = ("user".to_owned(), password.to_owned());
         let auth = Some(RegistryAuth::Basic { user, password });
         PullOptions { auth, ..PullOptions::default() }
     };
-    for options in [PullOptions::default(), with("wrong")] {
+    for options in [PullOptions::default(), with_password("wrong")] {
         let error = images.pull(&name, options, |_| ()).await.unwrap_err();
         assert!(matches!(error, ImageError::Unauthorized { .. }), "{error}");
         assert!(error.to_string().contains(&name), "{error}");
     }
     let log_in = async |password: &str| {
-        let auth = with(password).auth.unwrap();
+        let auth = with_password(password).auth.unwrap();
         images.log_in(&format!("127.0.0.1:{}", registry.port), &auth).await
     };
     log_in("pass").await.unwrap();
     let error = log_in("wrong").await.unwrap_err().to_string();
     assert!(error.ends_with("it refuses the user name or password"), "{error}");
-    let error = images.pull(&name, with("pass"), |_| ()).await.unwrap_err();
+    let error = images.pull(&name, with_password("pass"), |_| ()).await.unwrap_err();
     assert!(matches!(error, ImageError::NotInRegistry { .. }), "{error}");
-    assert!(!format!("{:?}", with("hidden")).contains("hidden"));
+    assert!(!format!("{:?}", with_password("hidden")).contains("hidden"));
 }
 
 #[tokio::test]
-async fn a_dead_and_a_hung_registry_are_told_apart() {
+async fn distinguishes_unreachable_and_hung_registry() {
     let (_dir, images) = store().await;
     let name = format!("127.0.0.1:{}/app:1", free_port());
     let error = pull(&images, &name).await.unwrap_err();
@@ -302,32 +307,32 @@ async fn a_dead_and_a_hung_registry_are_told_apart() {
 
     let hung = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let name = format!("{}/app:1", hung.local_addr().unwrap());
-    let answer_timeout = Some(Duration::from_millis(200));
-    let options = PullOptions { answer_timeout, ..PullOptions::default() };
+    let response_timeout = Some(Duration::from_millis(200));
+    let options = PullOptions { response_timeout, ..PullOptions::default() };
     let error = images.pull(&name, options, |_| ()).await.unwrap_err();
     assert!(matches!(error, ImageError::Timeout { .. }), "{error}");
 }
 
 /// A registry that answers every request with `head`, then with blanks, `pause` between two pieces of them, as long as anybody
 /// reads. Gives its name, and how many bytes have been taken from it.
-async fn endless(head: &'static str, pause: Duration) -> (String, Arc<AtomicUsize>) {
+async fn spawn_endless_server(head: &'static str, delay: Duration) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let registry = listener.local_addr().unwrap().to_string();
-    let (own_name, sent) = (registry.clone(), Arc::new(AtomicUsize::new(0)));
-    let taken = sent.clone();
+    let (host, sent) = (registry.clone(), Arc::new(AtomicUsize::new(0)));
+    let bytes_sent = sent.clone();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let head = head.replace("REGISTRY", &own_name);
-            tokio::spawn(answer_endlessly(client, head, pause, sent.clone()));
+            let head = head.replace("REGISTRY", &host);
+            tokio::spawn(respond_endlessly(client, head, delay, sent.clone()));
         }
     });
-    (registry, taken)
+    (registry, bytes_sent)
 }
 
-async fn answer_endlessly(
+async fn respond_endlessly(
     mut client: TcpStream,
     head: String,
-    pause: Duration,
+    delay: Duration,
     sent: Arc<AtomicUsize>,
 ) {
     let mut request = [0; 4096];
@@ -338,19 +343,19 @@ async fn answer_endlessly(
     }
     let is_for_token = request.starts_with(b"GET /token");
     let head = if is_for_token { "HTTP/1.1 200 OK\r\n" } else { &head };
-    let piece = if pause.is_zero() { vec![b' '; 64 << 10] } else { vec![b' '] };
+    let chunk = if delay.is_zero() { vec![b' '; 64 << 10] } else { vec![b' '] };
     let mut outcome = client.write_all(format!("{head}\r\n").as_bytes()).await;
     while outcome.is_ok() {
-        tokio::time::sleep(pause).await;
-        outcome = client.write_all(&piece).await;
-        sent.fetch_add(piece.len(), Ordering::SeqCst);
+        tokio::time::sleep(delay).await;
+        outcome = client.write_all(&chunk).await;
+        sent.fetch_add(chunk.len(), Ordering::SeqCst);
     }
 }
 
 #[tokio::test]
-async fn a_registry_that_never_ends_is_read_up_to_a_limit() {
+async fn limits_size_of_endless_responses() {
     /// The largest document, and what lies in the buffers of a connection.
-    const MOST: usize = 32 << 20;
+    const MAX_BYTES: usize = 32 << 20;
     let (_dir, images) = store().await;
     for (head, expected) in [
         ("HTTP/1.1 200 OK\r\n", "is over the limit"),
@@ -364,46 +369,47 @@ async fn a_registry_that_never_ends_is_read_up_to_a_limit() {
             "its token service answers more than",
         ),
     ] {
-        let (registry, taken) = endless(head, Duration::ZERO).await;
+        let (registry, bytes_sent) = spawn_endless_server(head, Duration::ZERO).await;
         let error = pull(&images, &format!("{registry}/app:1")).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
-        let taken = taken.load(Ordering::SeqCst);
-        assert!(taken < MOST, "{expected}: {taken} bytes");
+        let bytes_sent = bytes_sent.load(Ordering::SeqCst);
+        assert!(bytes_sent < MAX_BYTES, "{expected}: {bytes_sent} bytes");
     }
 }
 
 #[tokio::test]
-async fn a_registry_that_sends_byte_by_byte_is_not_waited_for() {
+async fn times_out_on_trickling_registry() {
     let (_dir, images) = store().await;
-    let (registry, _) = endless("HTTP/1.1 200 OK\r\n", Duration::from_millis(20)).await;
-    let answer_timeout = Some(Duration::from_millis(1500));
-    let options = PullOptions { answer_timeout, ..PullOptions::default() };
+    let (registry, _) =
+        spawn_endless_server("HTTP/1.1 200 OK\r\n", Duration::from_millis(20)).await;
+    let response_timeout = Some(Duration::from_millis(1500));
+    let options = PullOptions { response_timeout, ..PullOptions::default() };
     let error = images.pull(&format!("{registry}/app:1"), options, |_| ()).await.unwrap_err();
     assert!(matches!(error, ImageError::Timeout { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn a_layer_goes_on_where_an_earlier_pull_stopped() {
+async fn resumes_interrupted_layer_download() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let name = registry.name("big:1");
     let pushed = push(&name, "amd64", &noise(3 << 20), false).await;
     let half = pushed.layer.len() / 2;
-    let mut spoilt = pushed.layer[..half].to_vec();
-    spoilt[7] ^= 1;
-    for (part, resumes) in [(&pushed.layer[..half], true), (&spoilt, false)] {
+    let mut corrupt = pushed.layer[..half].to_vec();
+    corrupt[7] ^= 1;
+    for (part, resumes) in [(&pushed.layer[..half], true), (&corrupt, false)] {
         let (dir, images) = store().await;
-        let partial = dir.path().join("images").join(PARTIAL);
+        let partial = dir.path().join("images").join(PARTIAL_DIR);
         std::fs::create_dir_all(&partial).unwrap();
         let (host, _) = name.split_once('/').unwrap();
-        let file = partial_name(host, &of_bytes(&pushed.layer)).unwrap();
+        let file = partial_name(host, &from_bytes(&pushed.layer)).unwrap();
         std::fs::write(partial.join(file), part).unwrap();
         let starts = Mutex::new(Vec::new());
-        let note = |p: PullProgress| {
+        let on_progress = |p: PullProgress| {
             if p.step == PullStep::Downloading && p.total == pushed.layer.len() as u64 {
                 starts.lock().push(p.current);
             }
         };
-        images.pull(&name, PullOptions::default(), note).await.unwrap();
+        images.pull(&name, PullOptions::default(), on_progress).await.unwrap();
         assert_eq!(starts.lock()[0], half as u64);
         assert_eq!(!starts.lock().contains(&0), resumes);
         assert_eq!(std::fs::read_dir(&partial).unwrap().count(), 0);
@@ -411,13 +417,13 @@ async fn a_layer_goes_on_where_an_earlier_pull_stopped() {
 }
 
 #[tokio::test]
-async fn connections_that_break_cost_no_more_than_the_rest_of_the_layer() {
+async fn resumes_after_dropped_connections() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     push(&registry.name("big:1"), "amd64", &noise(4 << 20), false).await;
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let name = format!("{}/big:1", listener.local_addr().unwrap());
     let cuts = Arc::new(AtomicUsize::new(0));
-    let proxy = tokio::spawn(proxy(listener, registry.port, Then::Cut, cuts.clone()));
+    let proxy = tokio::spawn(proxy(listener, registry.port, Fault::Disconnect, cuts.clone()));
     let (_dir, images) = store().await;
     let image = pull(&images, &name).await;
     proxy.abort();
@@ -426,14 +432,14 @@ async fn connections_that_break_cost_no_more_than_the_rest_of_the_layer() {
 }
 
 #[tokio::test]
-async fn a_registry_that_stalls_keeps_no_pull_from_another_waiting() {
+async fn stalled_registry_does_not_block_other_pulls() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let honest = registry.name("big:1");
-    push(&honest, "amd64", &noise(4 << 20), false).await;
+    let healthy = registry.name("big:1");
+    push(&healthy, "amd64", &noise(4 << 20), false).await;
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let stalling = format!("{}/big:1", listener.local_addr().unwrap());
     let stalled = Arc::new(AtomicUsize::new(0));
-    let proxy = tokio::spawn(proxy(listener, registry.port, Then::Stall, stalled.clone()));
+    let proxy = tokio::spawn(proxy(listener, registry.port, Fault::Stall, stalled.clone()));
     let (_dir, images) = store().await;
     let waiting = tokio::spawn({
         let images = images.clone();
@@ -445,29 +451,34 @@ async fn a_registry_that_stalls_keeps_no_pull_from_another_waiting() {
         tokio::task::yield_now().await;
     }
     // Less than what a registry that sends nothing is given.
-    let patience = Duration::from_secs(25);
-    let pulled = tokio::time::timeout(patience, pull(&images, &honest)).await;
-    pulled.expect("the honest registry was not asked").unwrap();
+    let timeout = Duration::from_secs(25);
+    let healthy_result = tokio::time::timeout(timeout, pull(&images, &healthy)).await;
+    healthy_result.expect("the honest registry was not asked").unwrap();
     // What it has sent serves the other pull too.
-    let waited = tokio::time::timeout(patience, waiting).await;
+    let stalled_result = tokio::time::timeout(timeout, waiting).await;
     proxy.abort();
-    waited.expect("the download goes on in vain").unwrap().unwrap();
+    stalled_result.expect("the download goes on in vain").unwrap().unwrap();
 }
 
 /// What a proxy does to a connection after a bit more than a megabyte.
 #[derive(Clone, Copy, PartialEq)]
-enum Then {
-    Cut,
+enum Fault {
+    Disconnect,
     Stall,
 }
 
 /// Passes connections on for a while, and counts those that it ends or holds.
-async fn proxy(listener: tokio::net::TcpListener, to: u16, then: Then, count: Arc<AtomicUsize>) {
+async fn proxy(
+    listener: tokio::net::TcpListener,
+    port: u16,
+    fault: Fault,
+    count: Arc<AtomicUsize>,
+) {
     const LENGTH: u64 = 1_200_000;
     while let Ok((client, _)) = listener.accept().await {
         let count = count.clone();
         tokio::spawn(async move {
-            let server = TcpStream::connect((Ipv4Addr::LOCALHOST, to)).await.unwrap();
+            let server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
             let (mut from_client, mut to_client) = client.into_split();
             let (from_server, mut to_server) = server.into_split();
             let up = tokio::spawn(async move {
@@ -476,7 +487,7 @@ async fn proxy(listener: tokio::net::TcpListener, to: u16, then: Then, count: Ar
             let mut limited = from_server.take(LENGTH);
             let _ = tokio::io::copy(&mut limited, &mut to_client).await;
             count.fetch_add(usize::from(limited.limit() == 0), Ordering::SeqCst);
-            if then == Then::Stall {
+            if fault == Fault::Stall {
                 std::future::pending::<()>().await;
             }
             let _ = to_client.shutdown().await;

@@ -13,14 +13,14 @@ use std::time::Duration;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use reqwest::redirect::Policy;
 
-use super::auth::leads_inside;
+use super::auth::is_local_redirect;
 use super::certificate::Identity;
-use super::known::{KnownRegistries, KnownRegistry};
 use super::mirror::Mirror;
-use super::tls_error::Remedies;
+use super::tls_error::TlsHints;
+use super::trusted::{TrustedRegistries, TrustedRegistry};
 use super::{DOCKER_HUB, RegistryAuth, certificate};
 use crate::image::Restriction;
-use crate::image::error::{Doing, ImageError, Result};
+use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::reference::is_host;
 
 /// How long a connection may take: enough for a distant registry, and short enough for a user who waits.
@@ -40,7 +40,7 @@ pub struct RegistryAccess {
     /// `/etc/docker/certs.d`.
     pub certificate_dirs: Vec<PathBuf>,
     /// Registries that this node is told of while it runs.
-    pub known: KnownRegistries,
+    pub trusted: TrustedRegistries,
     /// Where images of a registry are looked for first.
     pub mirrors: Vec<Mirror>,
     /// Whether this node's client certificates and its login for the cluster registry are used.
@@ -56,7 +56,7 @@ impl Default for RegistryAccess {
         Self {
             insecure,
             certificate_dirs: Vec::new(),
-            known: KnownRegistries::default(),
+            trusted: TrustedRegistries::default(),
             mirrors: Vec::new(),
             node_credentials: true,
         }
@@ -89,9 +89,9 @@ impl FromStr for InsecureRegistry {
 #[derive(Default)]
 pub(super) struct Route {
     /// Whether the registry speaks HTTP without TLS.
-    plain: bool,
+    plain_http: bool,
     /// Whether any certificate is accepted.
-    unverified: bool,
+    skip_verify: bool,
     /// Further trusted certificates in PEM.
     certificates: Vec<Vec<u8>>,
     /// The certificate and the key by which this node shows itself, PEM.
@@ -103,7 +103,7 @@ pub(super) struct Route {
 impl Route {
     /// The base URL of the protocol at `registry` (`host[:port]`), with a slash at its end.
     pub(super) fn url(&self, registry: &str) -> String {
-        let scheme = if self.plain { "http" } else { "https" };
+        let scheme = if self.plain_http { "http" } else { "https" };
         let host = self.host(registry);
         let host = if host == DOCKER_HUB.0 { DOCKER_HUB.1 } else { host };
         format!("{scheme}://{host}/v2/")
@@ -115,16 +115,16 @@ impl Route {
     }
 
     /// An HTTP client for this registry.
-    pub(super) fn client(&self, answer_timeout: Duration) -> Result<reqwest::Client, String> {
+    pub(super) fn client(&self, response_timeout: Duration) -> Result<reqwest::Client, String> {
         let builder = reqwest::Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(answer_timeout)
-            .redirect(redirects())
+            .read_timeout(response_timeout)
+            .redirect(redirect_policy())
             .user_agent(USER_AGENT);
-        let builder = if self.unverified {
+        let builder = if self.skip_verify {
             builder.tls_danger_accept_invalid_certs(true)
         } else {
-            builder.tls_backend_preconfigured(certificate::trusting(
+            builder.tls_backend_preconfigured(certificate::client_config(
                 &self.certificates,
                 self.identity.as_ref(),
             )?)
@@ -135,31 +135,31 @@ impl Route {
 
 impl RegistryAccess {
     /// Returns the settings for requests made under a restriction.
-    pub(in crate::image) fn under(&self, restriction: Option<&Restriction>) -> Self {
+    pub(in crate::image) fn with_restriction(&self, restriction: Option<&Restriction>) -> Self {
         let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
         Self { node_credentials: self.node_credentials && is_allowed, ..self.clone() }
     }
 
     /// Finds out how to connect to `registry` (`host[:port]`). A registry that may be insecure is probed for TLS.
-    pub(super) async fn route(&self, registry: &str, answer_timeout: Duration) -> Result<Route> {
-        if let Some(KnownRegistry { address, certificate, .. }) = self.known.find(registry) {
+    pub(super) async fn route(&self, registry: &str, response_timeout: Duration) -> Result<Route> {
+        if let Some(TrustedRegistry { address, certificate, .. }) = self.trusted.find(registry) {
             let (certificates, address) = (vec![certificate], Some(address));
             return Ok(Route { certificates, address, ..Route::default() });
         }
-        let unverified = self.is_insecure(registry);
+        let skip_verify = self.is_insecure(registry);
         let (certificates, identity) = self.certificates(registry).await?;
-        let route = Route { unverified, certificates, identity, ..Route::default() };
-        if !unverified {
+        let route = Route { skip_verify, certificates, identity, ..Route::default() };
+        if !skip_verify {
             return Ok(route);
         }
-        let client = route.client(answer_timeout).map_err(|reason| ImageError::Registry {
+        let client = route.client(response_timeout).map_err(|reason| ImageError::Registry {
             registry: registry.to_owned(),
             reference: registry.to_owned(),
             reason,
         })?;
-        let answer = client.get(route.url(registry)).send().await;
-        let plain = answer.is_err_and(|error| error.is_connect() && !error.is_timeout());
-        Ok(Route { plain, ..route })
+        let response = client.get(route.url(registry)).send().await;
+        let plain_http = response.is_err_and(|error| error.is_connect() && !error.is_timeout());
+        Ok(Route { plain_http, ..route })
     }
 
     /// How to connect to the mirrors of a registry, in their order.
@@ -168,8 +168,8 @@ impl RegistryAccess {
         for mirror in self.mirrors.iter().filter(|mirror| mirror.registry == registry) {
             let (certificates, identity) = self.certificates(&mirror.host).await?;
             routes.push(Route {
-                plain: mirror.plain,
-                unverified: self.is_insecure(&mirror.host),
+                plain_http: mirror.plain_http,
+                skip_verify: self.is_insecure(&mirror.host),
                 certificates,
                 identity,
                 address: Some(mirror.host.clone()),
@@ -179,14 +179,14 @@ impl RegistryAccess {
     }
 
     /// The login for whoever brings none.
-    pub(in crate::image) fn login(&self, registry: &str) -> Option<RegistryAuth> {
-        self.known.find(registry)?.auth.filter(|_| self.node_credentials)
+    pub(in crate::image) fn default_credentials(&self, registry: &str) -> Option<RegistryAuth> {
+        self.trusted.find(registry)?.auth.filter(|_| self.node_credentials)
     }
 
     /// What helps where TLS with `registry` fails on this route.
-    pub(super) fn remedies(&self, registry: &str, route: &Route) -> Remedies {
-        let folder = self.certificate_dirs.first().map(|dir| dir.join(registry));
-        Remedies::new(registry, folder, certificate::count(&route.certificates))
+    pub(super) fn tls_hints(&self, registry: &str, route: &Route) -> TlsHints {
+        let dir = self.certificate_dirs.first().map(|dir| dir.join(registry));
+        TlsHints::new(registry, dir, certificate::count(&route.certificates))
     }
 
     fn is_insecure(&self, registry: &str) -> bool {
@@ -200,7 +200,7 @@ impl RegistryAccess {
         };
         self.insecure.iter().any(|entry| match entry {
             InsecureRegistry::Host(name) => name == registry,
-            InsecureRegistry::Network(network) => address.is_some_and(|it| network.contains(&it)),
+            InsecureRegistry::Network(network) => address.is_some_and(|ip| network.contains(&ip)),
         })
     }
 
@@ -209,14 +209,14 @@ impl RegistryAccess {
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
         let node_credentials = self.node_credentials;
         crate::image::blocking(move || {
-            let (mut found, mut identity) = (Vec::new(), None);
+            let (mut certificates, mut identity) = (Vec::new(), None);
             for dir in dirs {
-                for path in files_in(&dir)? {
+                for path in list_files(&dir)? {
                     let read = |path: &Path| {
-                        std::fs::read(path).doing(|| format!("read {}", path.display()))
+                        std::fs::read(path).context(|| format!("read {}", path.display()))
                     };
                     match path.extension().and_then(OsStr::to_str) {
-                        Some("crt") => found.push(read(&path)?),
+                        Some("crt") => certificates.push(read(&path)?),
                         Some("cert") if node_credentials => {
                             let key = read(&path.with_extension("key"))?;
                             identity = Some(Identity { certificate: read(&path)?, key });
@@ -225,20 +225,20 @@ impl RegistryAccess {
                     }
                 }
             }
-            Ok((found, identity))
+            Ok((certificates, identity))
         })
         .await
     }
 }
 
 /// Follows a server to where it has its content, but to nothing else on this node itself.
-pub fn redirects() -> Policy {
+pub fn redirect_policy() -> Policy {
     Policy::custom(|attempt| {
         let first = attempt.previous().first();
-        let is_astray = first.is_some_and(|first| leads_inside(first, attempt.url()));
+        let is_forbidden = first.is_some_and(|first| is_local_redirect(first, attempt.url()));
         if attempt.previous().len() > MAX_REDIRECTS {
             attempt.error("it sends from one place to the next without an end")
-        } else if is_astray {
+        } else if is_forbidden {
             attempt.error("it sends to this node itself")
         } else {
             attempt.follow()
@@ -247,13 +247,13 @@ pub fn redirects() -> Policy {
 }
 
 /// The files of a folder; none if there is no folder.
-fn files_in(dir: &Path) -> Result<Vec<PathBuf>> {
-    let reading = || format!("read the registry's certificates in {}", dir.display());
+fn list_files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let context = || format!("read the registry's certificates in {}", dir.display());
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.doing(reading)?,
+        entries => entries.context(context)?,
     };
-    entries.map(|entry| Ok(entry.doing(reading)?.path())).collect()
+    entries.map(|entry| Ok(entry.context(context)?.path())).collect()
 }
 
 #[cfg(test)]
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_is_insecure_unless_the_host_says_so() {
+    fn only_loopback_is_insecure_by_default() {
         let access = RegistryAccess::default();
         for registry in ["localhost:5000", "127.3.2.1:80", "[::1]:1"] {
             assert!(access.is_insecure(registry), "{registry}");
@@ -272,13 +272,13 @@ mod tests {
     }
 
     #[test]
-    fn insecure_registries_are_named_one_by_one_or_by_network() {
+    fn matches_insecure_registries_by_host_or_network() {
         let insecure = ["10.0.0.0/8", "r.example:5000"].map(|text| text.parse().unwrap()).into();
         let access = RegistryAccess { insecure, ..RegistryAccess::default() };
         assert!(access.is_insecure("10.9.8.7:5000") && access.is_insecure("r.example:5000"));
         assert!(!access.is_insecure("r.example") && !access.is_insecure("localhost:5000"));
-        for wrong in ["", "http://r.example", "10.0.0.0/33", "a b"] {
-            let error = wrong.parse::<InsecureRegistry>().unwrap_err();
+        for invalid in ["", "http://r.example", "10.0.0.0/33", "a b"] {
+            let error = invalid.parse::<InsecureRegistry>().unwrap_err();
             assert!(error.contains("HOST[:PORT]"), "{error}");
         }
     }

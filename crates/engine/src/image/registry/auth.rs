@@ -9,10 +9,10 @@ use base64::engine::general_purpose::STANDARD;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 
-use super::{DOCUMENT_TIMEOUTS, READ_TIMEOUT, answer};
+use super::{DOCUMENT_TIMEOUT_FACTOR, READ_TIMEOUT, response};
 
 /// Most bytes of a token service's answer. Tokens have a few kilobytes.
-const MAX_TOKEN_ANSWER: u64 = 64 * 1024;
+const MAX_TOKEN_RESPONSE_BYTES: u64 = 64 * 1024;
 /// The `client_id` for token services.
 const CLIENT_ID: &str = "swarmd";
 
@@ -49,13 +49,13 @@ impl fmt::Debug for RegistryAuth {
 
 /// Why a login failed. The texts are sentences about the registry.
 #[derive(Debug)]
-pub enum Denial {
+pub enum AuthError {
     /// The registry requires credentials, or refused those given.
-    Refused(String),
+    Denied(String),
     /// The login could not be completed.
     Failed(String),
     /// A request has no answer.
-    NoAnswer(reqwest::Error),
+    Transport(reqwest::Error),
 }
 
 /// The kind of login that a registry requires.
@@ -69,13 +69,13 @@ enum Challenge {
 }
 
 /// Fails unless the registry with this base URL accepts the credentials.
-pub async fn check(http: &Client, url: &str, auth: &RegistryAuth) -> Result<(), Denial> {
-    let answer = ask(http.get(url)).await?;
-    if answer.status() != StatusCode::UNAUTHORIZED {
-        return granted(answer).map(drop);
+pub async fn check(http: &Client, url: &str, auth: &RegistryAuth) -> Result<(), AuthError> {
+    let response = send(http.get(url)).await?;
+    if response.status() != StatusCode::UNAUTHORIZED {
+        return check_status(response).map(drop);
     }
-    let header = authorize(http, answer.url(), answer.headers(), Some(auth), "").await?;
-    granted(ask(http.get(url).header(AUTHORIZATION, header)).await?).map(drop)
+    let header = authorize(http, response.url(), response.headers(), Some(auth), "").await?;
+    check_status(send(http.get(url).header(AUTHORIZATION, header)).await?).map(drop)
 }
 
 /// Logs in as `headers` require, which the registry at `url` has answered. Returns the `Authorization` header that grants
@@ -86,45 +86,45 @@ pub async fn authorize(
     headers: &HeaderMap,
     auth: Option<&RegistryAuth>,
     scope: &str,
-) -> Result<HeaderValue, Denial> {
-    let mut wanted = headers.get_all(WWW_AUTHENTICATE).iter();
-    let text = match (wanted.find_map(|header| parse(header.to_str().ok()?)), auth) {
+) -> Result<HeaderValue, AuthError> {
+    let mut challenges = headers.get_all(WWW_AUTHENTICATE).iter();
+    let value = match (challenges.find_map(|header| parse_challenge(header.to_str().ok()?)), auth) {
         (Some(Challenge::Token { realm, service }), auth) => {
-            if Url::parse(&realm).is_ok_and(|realm| leads_inside(url, &realm)) {
-                let text = "its token service is said to be on this node itself";
-                return Err(Denial::Failed(text.to_owned()));
+            if Url::parse(&realm).is_ok_and(|realm| is_local_redirect(url, &realm)) {
+                let message = "its token service is said to be on this node itself";
+                return Err(AuthError::Failed(message.to_owned()));
             }
-            let answer = ask_for_token(http, auth, &realm, &service, scope).await?;
-            format!("Bearer {}", token_in(answer).await?)
+            let response = request_token(http, auth, &realm, &service, scope).await?;
+            format!("Bearer {}", read_token(response).await?)
         }
         (Some(Challenge::Basic), Some(RegistryAuth::Basic { user, password })) => {
             format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
         }
         (Some(Challenge::Basic), Some(RegistryAuth::Identity(_))) => {
-            return Err(Denial::Refused("it takes no identity tokens".to_owned()));
+            return Err(AuthError::Denied("it takes no identity tokens".to_owned()));
         }
         (Some(Challenge::Basic), None) => {
-            return Err(Denial::Refused("it wants a user name and a password".to_owned()));
+            return Err(AuthError::Denied("it wants a user name and a password".to_owned()));
         }
         (None, _) => {
-            return Err(Denial::Failed("it does not say how to log in".to_owned()));
+            return Err(AuthError::Failed("it does not say how to log in".to_owned()));
         }
     };
-    let header = HeaderValue::from_str(&text);
+    let header = HeaderValue::from_str(&value);
     let mut header = header.map_err(|_| {
-        Denial::Failed("its token has characters that a header cannot have".to_owned())
+        AuthError::Failed("its token has characters that a header cannot have".to_owned())
     })?;
     header.set_sensitive(true);
     Ok(header)
 }
 
 /// The first supported challenge of a `WWW-Authenticate` header.
-fn parse(header: &str) -> Option<Challenge> {
+fn parse_challenge(header: &str) -> Option<Challenge> {
     let challenges = http_auth::parse_challenges(header).ok()?;
     challenges.into_iter().find_map(|challenge| {
         let parameter = |name: &str| {
-            let mut all = challenge.params.iter();
-            all.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, v)| v.to_unescaped())
+            let mut params = challenge.params.iter();
+            params.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, v)| v.to_unescaped())
         };
         match challenge.scheme.to_ascii_lowercase().as_str() {
             "basic" => Some(Challenge::Basic),
@@ -139,13 +139,13 @@ fn parse(header: &str) -> Option<Challenge> {
 
 /// Whether `from` leads to something else on this node itself, or to what the provider of a machine answers on it. A registry
 /// must not choose what the daemon asks for there, even if it is on this node too: containers publish ports there.
-pub fn leads_inside(from: &Url, to: &Url) -> bool {
-    let place = |url: &Url| (inner(url), url.port_or_known_default());
-    inner(to).is_some() && place(from) != place(to)
+pub fn is_local_redirect(from: &Url, to: &Url) -> bool {
+    let endpoint = |url: &Url| (local_address(url), url.port_or_known_default());
+    local_address(to).is_some() && endpoint(from) != endpoint(to)
 }
 
 /// The address, if it is one of this node alone.
-fn inner(url: &Url) -> Option<IpAddr> {
+fn local_address(url: &Url) -> Option<IpAddr> {
     let name = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']);
     let is_local = name == "localhost" || name.ends_with(".localhost");
     let address: Option<IpAddr> =
@@ -156,13 +156,13 @@ fn inner(url: &Url) -> Option<IpAddr> {
     })
 }
 
-async fn ask_for_token(
+async fn request_token(
     http: &Client,
     auth: Option<&RegistryAuth>,
     realm: &str,
     service: &str,
     scope: &str,
-) -> Result<Response, Denial> {
+) -> Result<Response, AuthError> {
     let mut parameters = vec![("service", service), ("client_id", CLIENT_ID)];
     if !scope.is_empty() {
         parameters.push(("scope", scope));
@@ -171,7 +171,7 @@ async fn ask_for_token(
         parameters.extend([("grant_type", "refresh_token"), ("refresh_token", token)]);
     }
     let mut url = Url::parse_with_params(realm, &parameters).map_err(|error| {
-        Denial::Failed(format!("its token service has no valid address: {error}"))
+        AuthError::Failed(format!("its token service has no valid address: {error}"))
     })?;
     let request = match auth {
         None => http.get(url),
@@ -184,35 +184,38 @@ async fn ask_for_token(
             http.post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form)
         }
     };
-    match (granted(ask(request).await?), auth) {
-        (Err(Denial::Refused(_)), None) => Err(Denial::Refused("it wants a login".to_owned())),
-        (outcome, _) => outcome,
+    match (check_status(send(request).await?), auth) {
+        (Err(AuthError::Denied(_)), None) => Err(AuthError::Denied("it wants a login".to_owned())),
+        (result, _) => result,
     }
 }
 
-async fn ask(request: RequestBuilder) -> Result<Response, Denial> {
-    let answer = request.timeout(READ_TIMEOUT * DOCUMENT_TIMEOUTS).send().await;
-    answer.map_err(Denial::NoAnswer)
+async fn send(request: RequestBuilder) -> Result<Response, AuthError> {
+    let response = request.timeout(READ_TIMEOUT * DOCUMENT_TIMEOUT_FACTOR).send().await;
+    response.map_err(AuthError::Transport)
 }
 
-fn granted(answer: Response) -> Result<Response, Denial> {
-    match answer.status() {
-        status if status.is_success() => Ok(answer),
+fn check_status(response: Response) -> Result<Response, AuthError> {
+    match response.status() {
+        status if status.is_success() => Ok(response),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Err(Denial::Refused("it refuses the user name or password".to_owned()))
+            Err(AuthError::Denied("it refuses the user name or password".to_owned()))
         }
-        status => Err(Denial::Failed(format!("it answers with status {}", status.as_u16()))),
+        status => Err(AuthError::Failed(format!("it answers with status {}", status.as_u16()))),
     }
 }
 
-async fn token_in(answer: Response) -> Result<String, Denial> {
-    let text = answer::read(answer, MAX_TOKEN_ANSWER).await;
-    let text = text.map_err(|error| Denial::Failed(answer::reason(&error)))?.ok_or_else(|| {
-        Denial::Failed(format!("its token service answers more than {MAX_TOKEN_ANSWER} bytes"))
-    })?;
-    let answer: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
-    let token = answer["access_token"].as_str().or(answer["token"].as_str());
-    let missing = || Denial::Failed("its token service gives no token".to_owned());
+async fn read_token(response: Response) -> Result<String, AuthError> {
+    let body = response::read(response, MAX_TOKEN_RESPONSE_BYTES).await;
+    let body =
+        body.map_err(|error| AuthError::Failed(response::reason(&error)))?.ok_or_else(|| {
+            AuthError::Failed(format!(
+                "its token service answers more than {MAX_TOKEN_RESPONSE_BYTES} bytes"
+            ))
+        })?;
+    let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    let token = json["access_token"].as_str().or(json["token"].as_str());
+    let missing = || AuthError::Failed("its token service gives no token".to_owned());
     token.map(str::to_owned).ok_or_else(missing)
 }
 
@@ -221,8 +224,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_registry_leads_to_nothing_on_this_node_but_itself() {
-        for (url, is_inner) in [
+    fn detects_redirects_to_local_endpoints() {
+        for (url, is_local) in [
             ("http://127.0.0.1:5000/token", true),
             ("http://localhost./x", true),
             ("http://169.254.169.254/latest", true),
@@ -231,23 +234,27 @@ mod tests {
             ("https://auth.docker.io/token", false),
             ("http://10.0.0.7:5000/", false),
         ] {
-            assert_eq!(inner(&Url::parse(url).unwrap()).is_some(), is_inner, "{url}");
+            assert_eq!(local_address(&Url::parse(url).unwrap()).is_some(), is_local, "{url}");
         }
-        let leads = |to: &str| {
+        let is_blocked = |to: &str| {
             let from = Url::parse("http://127.0.0.1:5000/v2/").unwrap();
-            leads_inside(&from, &Url::parse(to).unwrap())
+            is_local_redirect(&from, &Url::parse(to).unwrap())
         };
-        assert!(!leads("http://localhost:5000/token") && !leads("https://cdn.example/blob"));
-        assert!(leads("http://127.0.0.1:8500/v1/kv") && leads("http://169.254.169.254:5000/"));
+        assert!(
+            !is_blocked("http://localhost:5000/token") && !is_blocked("https://cdn.example/blob")
+        );
+        assert!(
+            is_blocked("http://127.0.0.1:8500/v1/kv") && is_blocked("http://169.254.169.254:5000/")
+        );
     }
 
     #[tokio::test]
-    async fn a_registry_elsewhere_cannot_have_this_node_ask_itself() {
+    async fn rejects_local_token_service_for_remote_registry() {
         let mut headers = HeaderMap::new();
         let challenge = "Bearer realm=\"http://127.0.0.1:1/admin\",service=\"s\"";
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         let url = Url::parse("https://r.example/v2/").unwrap();
         let denied = authorize(&Client::new(), &url, &headers, None, "").await.unwrap_err();
-        assert!(matches!(denied, Denial::Failed(reason) if reason.contains("this node itself")));
+        assert!(matches!(denied, AuthError::Failed(reason) if reason.contains("this node itself")));
     }
 }

@@ -30,16 +30,19 @@ impl Identity {
 }
 
 /// Trusts the system's authorities and the certificates in `given` (PEM), which may be authorities' or the server's own.
-pub fn trusting(given: &[Vec<u8>], identity: Option<&Identity>) -> Result<ClientConfig, String> {
+pub fn client_config(
+    trusted: &[Vec<u8>],
+    identity: Option<&Identity>,
+) -> Result<ClientConfig, String> {
     let identity = identity.map(Identity::read).transpose()?;
-    let given: Result<Vec<_>, _> =
-        given.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem)).collect();
-    let given = given.map_err(|error| format!("a certificate that it was given: {error}"))?;
-    let built = || -> Result<ClientConfig, Error> {
+    let trusted: Result<Vec<_>, _> =
+        trusted.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem)).collect();
+    let trusted = trusted.map_err(|error| format!("a certificate that it was given: {error}"))?;
+    let build = || -> Result<ClientConfig, Error> {
         let provider = Arc::new(default_provider());
-        let others = Verifier::new_with_extra_roots(given.clone(), provider.clone())?;
+        let fallback = Verifier::new_with_extra_roots(trusted.clone(), provider.clone())?;
         let builder = ClientConfig::builder_with_provider(provider);
-        let verifier = Arc::new(RegistryVerifier { given, others });
+        let verifier = Arc::new(RegistryVerifier { trusted, fallback });
         let builder = builder
             .with_safe_default_protocol_versions()?
             .dangerous()
@@ -49,19 +52,19 @@ pub fn trusting(given: &[Vec<u8>], identity: Option<&Identity>) -> Result<Client
             None => Ok(builder.with_no_client_auth()),
         }
     };
-    built().map_err(|error| error.to_string())
+    build().map_err(|error| error.to_string())
 }
 
 /// How many certificates each of these files (PEM) has, in all; `None` if there is no file.
 pub fn count(files: &[Vec<u8>]) -> Option<usize> {
-    let found = files.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem));
-    (!files.is_empty()).then(|| found.filter(Result::is_ok).count())
+    let certificates = files.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem));
+    (!files.is_empty()).then(|| certificates.filter(Result::is_ok).count())
 }
 
 #[derive(Debug)]
 struct RegistryVerifier {
-    given: Vec<CertificateDer<'static>>,
-    others: Verifier,
+    trusted: Vec<CertificateDer<'static>>,
+    fallback: Verifier,
 }
 
 impl ServerCertVerifier for RegistryVerifier {
@@ -74,10 +77,10 @@ impl ServerCertVerifier for RegistryVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         // The signature checks below prove that the server has the certificate's key.
-        if self.given.iter().any(|given| given.as_ref() == end_entity.as_ref()) {
+        if self.trusted.iter().any(|cert| cert.as_ref() == end_entity.as_ref()) {
             return Ok(ServerCertVerified::assertion());
         }
-        self.others.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        self.fallback.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(
@@ -86,7 +89,7 @@ impl ServerCertVerifier for RegistryVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.others.verify_tls12_signature(message, certificate, signature)
+        self.fallback.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -95,11 +98,11 @@ impl ServerCertVerifier for RegistryVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.others.verify_tls13_signature(message, certificate, signature)
+        self.fallback.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.others.supported_verify_schemes()
+        self.fallback.supported_verify_schemes()
     }
 }
 
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
 
     /// Two certificates that `openssl req -x509` made for `r.example`, marked as those of authorities.
-    const OWN: &[u8] = b"\
+    const TRUSTED_CERT: &[u8] = b"\
 -----BEGIN CERTIFICATE-----\n\
 MIIBljCCATugAwIBAgIUfQW2oSJpa21O3BGdQ7jMjcO7vJQwCgYIKoZIzj0EAwIw\n\
 FDESMBAGA1UEAwwJci5leGFtcGxlMCAXDTI2MTIyMDEzMDUxN1oYDzIxMjYxMTI2\n\
@@ -120,7 +123,7 @@ VR0TAQH/BAUwAwEB/zAUBgNVHREEDTALgglyLmV4YW1wbGUwCgYIKoZIzj0EAwID\n\
 SQAwRgIhAILAkxfK3G27KIEtTZ1efaUOp2dKDqp34TO18KcwssvkAiEA7wsKPHVu\n\
 AEM9lWhPsG0laoykOVosaiIy0FufZvTQCTQ=\n\
 -----END CERTIFICATE-----\n";
-    const OTHER: &[u8] = b"\
+    const UNTRUSTED_CERT: &[u8] = b"\
 -----BEGIN CERTIFICATE-----\n\
 MIIBljCCATugAwIBAgIUZN3vWGFgPdFcUSCew0oUGGRGQeIwCgYIKoZIzj0EAwIw\n\
 FDESMBAGA1UEAwwJci5leGFtcGxlMCAXDTI2MTIyMDEzMDUxOFoYDzIxMjYxMTI2\n\
@@ -134,21 +137,26 @@ SQAwRgIhAOOa3jDwbszk0qcWj13R8tHuk8l1Q+jrXshiO5ctVOsmAiEAicf7T7fz\n\
 -----END CERTIFICATE-----\n";
 
     #[test]
-    fn a_self_signed_certificate_is_trusted_if_the_host_has_it() {
+    fn trusts_configured_self_signed_certificate() {
         let certificate = |pem| CertificateDer::from_pem_slice(pem).unwrap();
         let provider = Arc::new(default_provider());
-        let others = Verifier::new_with_extra_roots([certificate(OWN)], provider).unwrap();
-        let verifier = RegistryVerifier { given: vec![certificate(OWN)], others };
+        let fallback =
+            Verifier::new_with_extra_roots([certificate(TRUSTED_CERT)], provider).unwrap();
+        let verifier = RegistryVerifier { trusted: vec![certificate(TRUSTED_CERT)], fallback };
         let verify = |pem| {
             let name = ServerName::try_from("r.example").unwrap();
             verifier.verify_server_cert(&certificate(pem), &[], &name, &[], UnixTime::now())
         };
-        assert!(verify(OWN).is_ok());
-        assert!(verify(OTHER).is_err());
-        assert!(trusting(&[OWN.to_vec(), OTHER.to_vec()], None).is_ok());
-        let broken = b"-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n".to_vec();
-        assert_eq!(count(&[OWN.to_vec(), b"garbage".to_vec()]), Some(1));
+        assert!(verify(TRUSTED_CERT).is_ok());
+        assert!(verify(UNTRUSTED_CERT).is_err());
+        assert!(client_config(&[TRUSTED_CERT.to_vec(), UNTRUSTED_CERT.to_vec()], None).is_ok());
+        let malformed = b"-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n".to_vec();
+        assert_eq!(count(&[TRUSTED_CERT.to_vec(), b"garbage".to_vec()]), Some(1));
         assert_eq!((count(&[]), count(&[b"garbage".to_vec()])), (None, Some(0)));
-        assert!(trusting(&[broken], None).unwrap_err().contains("a certificate that it was given"));
+        assert!(
+            client_config(&[malformed], None)
+                .unwrap_err()
+                .contains("a certificate that it was given")
+        );
     }
 }

@@ -13,7 +13,7 @@ pub struct Mirror {
     /// `HOST[:PORT]`.
     pub host: String,
     /// Whether it speaks HTTP without TLS.
-    pub plain: bool,
+    pub plain_http: bool,
 }
 
 impl FromStr for Mirror {
@@ -28,7 +28,7 @@ impl FromStr for Mirror {
             return Err(format!("want [REGISTRY=]https://HOST[:PORT], not \"{text}\""));
         }
         let (registry, host) = (registry.to_owned(), host.to_owned());
-        Ok(Self { registry, host, plain: scheme == "http" })
+        Ok(Self { registry, host, plain_http: scheme == "http" })
     }
 }
 
@@ -37,17 +37,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mirror_is_of_docker_hub_unless_it_says_of_what() {
+    fn mirror_defaults_to_docker_hub() {
         let mirror = |text: &str| text.parse::<Mirror>();
-        let own = mirror("https://mirror.example:5000/").unwrap();
+        let hub = mirror("https://mirror.example:5000/").unwrap();
         assert_eq!(
-            (own.registry.as_str(), own.host.as_str()),
+            (hub.registry.as_str(), hub.host.as_str()),
             ("docker.io", "mirror.example:5000")
         );
         let other = mirror("ghcr.io=http://10.0.0.1").unwrap();
-        assert!(other.plain && other.registry == "ghcr.io");
-        for wrong in ["mirror.example", "ftp://a", "https://a/b", "=https://a"] {
-            assert!(mirror(wrong).unwrap_err().contains("want [REGISTRY=]"), "{wrong}");
+        assert!(other.plain_http && other.registry == "ghcr.io");
+        for invalid in ["mirror.example", "ftp://a", "https://a/b", "=https://a"] {
+            assert!(mirror(invalid).unwrap_err().contains("want [REGISTRY=]"), "{invalid}");
         }
     }
 }

@@ -11,17 +11,21 @@ use crate::excerpt::excerpt;
 
 /// A registry and the folder with the certificates that this host trusts for it, for the remedies.
 #[derive(Debug)]
-pub struct Remedies {
+pub struct TlsHints {
     registry: String,
-    certificates: Option<PathBuf>,
+    certificate_dir: Option<PathBuf>,
     /// How many there are in files of that folder and its like; `None` without a file.
-    given: Option<usize>,
+    certificate_count: Option<usize>,
 }
 
-impl Remedies {
+impl TlsHints {
     /// `certificates` is the folder, if the host has a place for them, and `given` how many its files have, if it has any.
-    pub fn new(registry: &str, certificates: Option<PathBuf>, given: Option<usize>) -> Self {
-        Self { registry: registry.to_owned(), certificates, given }
+    pub fn new(
+        registry: &str,
+        certificate_dir: Option<PathBuf>,
+        certificate_count: Option<usize>,
+    ) -> Self {
+        Self { registry: registry.to_owned(), certificate_dir, certificate_count }
     }
 
     /// What is wrong and what helps, if the request failed because of TLS.
@@ -29,30 +33,30 @@ impl Remedies {
         // The token service may be another host. Connections to it trust the same certificates.
         let host = excerpt(error.url().map_or(self.registry.as_str(), Url::authority));
         let insecure = format!("start swarmd with --insecure-registry {}", self.registry);
-        let fault = match tls_error(error)? {
-            rustls::Error::InvalidCertificate(error) => certificate_fault(error),
+        let problem = match tls_error(error)? {
+            rustls::Error::InvalidCertificate(error) => describe_certificate_error(error),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
                 return Some(format!("{host} answers without TLS: on every node, {insecure}"));
             }
             _ => return None,
         };
-        let trust = self.certificates.as_ref().map(|folder| {
-            let (file, folder) = (folder.join("ca.crt"), folder.display());
-            let found = match self.given {
+        let trust = self.certificate_dir.as_ref().map(|dir| {
+            let (file, dir) = (dir.join("ca.crt"), dir.display());
+            let note = match self.certificate_count {
                 None => String::new(),
-                Some(0) => format!("the files in {folder} hold no certificate: "),
-                Some(_) => format!("those in {folder} are others: "),
+                Some(0) => format!("the files in {dir} hold no certificate: "),
+                Some(_) => format!("those in {dir} are others: "),
             };
-            format!("{found}put it, or that of its authority, into {}, or ", file.display())
+            format!("{note}put it, or that of its authority, into {}, or ", file.display())
         });
         let trust = trust.unwrap_or_default();
-        Some(format!("the certificate of {host} {fault}: on every node, {trust}{insecure}"))
+        Some(format!("the certificate of {host} {problem}: on every node, {trust}{insecure}"))
     }
 }
 
 fn tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
-    if let Some(found) = error.downcast_ref() {
-        return Some(found);
+    if let Some(cause) = error.downcast_ref() {
+        return Some(cause);
     }
     // The source of an I/O error is not the error that it wraps, but the source of that.
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
@@ -62,9 +66,9 @@ fn tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> 
 }
 
 /// Completes the sentence "the certificate …".
-fn certificate_fault(error: &CertificateError) -> String {
+fn describe_certificate_error(error: &CertificateError) -> String {
     use CertificateError as E;
-    let fault = match error {
+    let problem = match error {
         E::UnknownIssuer => "is signed by an unknown authority",
         // `openssl req -x509` makes such certificates. The library reports this reason only as text.
         E::Other(reason) if format!("{:?}", reason.0) == "CaUsedAsEndEntity" => "is self-signed",
@@ -76,7 +80,7 @@ fn certificate_fault(error: &CertificateError) -> String {
         E::Revoked => "was revoked",
         other => return format!("is invalid ({other})"),
     };
-    fault.to_owned()
+    problem.to_owned()
 }
 
 #[cfg(test)]
@@ -90,8 +94,8 @@ mod tests {
     use crate::image::registry::{Registry, RegistryAccess};
 
     #[test]
-    fn the_fault_of_a_certificate_is_found_however_deep_it_is_and_told_in_plain_words() {
-        for (error, fault) in [
+    fn describes_nested_certificate_errors() {
+        for (error, problem) in [
             (CertificateError::UnknownIssuer, "is signed by an unknown authority"),
             (CertificateError::Expired, "has expired, or this node's clock is wrong"),
             (CertificateError::NotValidForName, "is for another name"),
@@ -100,16 +104,16 @@ mod tests {
             let error = InvalidCertificate(error);
             // As the HTTP client wraps it.
             let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, error));
-            let Some(InvalidCertificate(found)) = tls_error(&wrapped) else {
+            let Some(InvalidCertificate(cause)) = tls_error(&wrapped) else {
                 panic!("{wrapped:?}");
             };
-            assert_eq!(certificate_fault(found), fault);
+            assert_eq!(describe_certificate_error(cause), problem);
         }
         assert!(tls_error(&io::Error::other("no TLS")).is_none());
     }
 
     #[tokio::test]
-    async fn a_registry_without_tls_is_named_with_the_remedy() {
+    async fn plain_http_registry_error_includes_hint() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let registry = listener.local_addr().unwrap().to_string();
         let server = tokio::spawn(async move {

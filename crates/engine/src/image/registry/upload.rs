@@ -12,16 +12,16 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use reqwest::{Body, RequestBuilder, Response, Url};
 use tokio_util::io::ReaderStream;
 
-use super::auth::leads_inside;
-use super::{Registry, RegistryAccess, RegistryAuth, failed};
+use super::auth::is_local_redirect;
+use super::{Registry, RegistryAccess, RegistryAuth, registry_error};
 use crate::image::error::{ImageError, Result};
 use crate::image::reference::Reference;
 
 /// How long a registry may take for a whole layer, during which it answers nothing. Somebody waits for the push, and ends it if
 /// nothing moves.
-const LAYER_WITHIN: Duration = Duration::from_secs(6 * 3600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// Bytes that are read from the disk at a time.
-const CHUNK: usize = 128 << 10;
+const CHUNK_SIZE: usize = 128 << 10;
 
 impl Registry {
     /// A client for pushes to the repository of `reference`.
@@ -33,7 +33,8 @@ impl Registry {
         let mut registry = Self::for_pull(access, reference, auth, None).await?;
         registry.scope = format!("repository:{}:pull,push", reference.repository);
         let route = access.route(&reference.registry, super::READ_TIMEOUT).await?;
-        registry.http = route.client(LAYER_WITHIN).map_err(|reason| failed(reference, reason))?;
+        registry.http =
+            route.client(UPLOAD_TIMEOUT).map_err(|reason| registry_error(reference, reason))?;
         Ok(registry)
     }
 
@@ -42,7 +43,7 @@ impl Registry {
         let request = self.http.head(format!("{}/blobs/{digest}", self.url));
         match self.send(request.timeout(self.document_timeout)).await {
             Err(ImageError::NotInRegistry { .. }) => Ok(false),
-            answer => answer.map(|_| true),
+            response => response.map(|_| true),
         }
     }
 
@@ -52,25 +53,28 @@ impl Registry {
         digest: &str,
         content: File,
         size: u64,
-        sent: impl Fn(u64) + Send + Sync + 'static,
+        on_progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<()> {
-        let begin = self.http.post(format!("{}/blobs/uploads/", self.url));
-        let begun = self.send(begin.timeout(self.document_timeout)).await?;
+        let start = self.http.post(format!("{}/blobs/uploads/", self.url));
+        let started = self.send(start.timeout(self.document_timeout)).await?;
         // All of it goes in one request, which is what every registry takes.
-        let mut gone = 0;
-        let pieces = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK);
-        let pieces = pieces.map(move |piece: io::Result<Bytes>| {
-            gone += piece.as_ref().map_or(0, Bytes::len) as u64;
-            sent(gone);
-            piece.map(Frame::data)
+        let mut uploaded = 0;
+        let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK_SIZE);
+        let chunks = chunks.map(move |chunk: io::Result<Bytes>| {
+            uploaded += chunk.as_ref().map_or(0, Bytes::len) as u64;
+            on_progress(uploaded);
+            chunk.map(Frame::data)
         });
-        let place = self.place(&begun)?;
-        let request = self.http.patch(place.clone()).header(CONTENT_LENGTH, size);
+        let location = self.upload_location(&started)?;
+        let request = self.http.patch(location.clone()).header(CONTENT_LENGTH, size);
         let request = request.header(CONTENT_TYPE, "application/octet-stream");
-        let taken = self.send_to(&place, request.body(Body::wrap(StreamBody::new(pieces)))).await?;
-        let mut place = self.place(&taken)?;
-        place.query_pairs_mut().append_pair("digest", digest);
-        self.send_to(&place, self.http.put(place.clone()).header(CONTENT_LENGTH, 0)).await.map(drop)
+        let response =
+            self.send_to(&location, request.body(Body::wrap(StreamBody::new(chunks)))).await?;
+        let mut location = self.upload_location(&response)?;
+        location.query_pairs_mut().append_pair("digest", digest);
+        self.send_to(&location, self.http.put(location.clone()).header(CONTENT_LENGTH, 0))
+            .await
+            .map(drop)
     }
 
     /// Gives the manifest or index a name: its digest or, if there is none, the tag of the reference.
@@ -87,24 +91,28 @@ impl Registry {
     }
 
     /// Where the registry wants to have the next part of an upload.
-    fn place(&self, answer: &Response) -> Result<Url> {
-        let place = answer.headers().get(LOCATION).and_then(|place| place.to_str().ok());
-        let place = place.and_then(|place| answer.url().join(place).ok());
-        let why = match place {
-            Some(place) if !leads_inside(answer.url(), &place) => return Ok(place),
+    fn upload_location(&self, response: &Response) -> Result<Url> {
+        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+        let location = location.and_then(|location| response.url().join(location).ok());
+        let reason = match location {
+            Some(location) if !is_local_redirect(response.url(), &location) => return Ok(location),
             Some(_) => "it wants the content to go to this node itself",
             None => "it does not say where it wants the content",
         };
-        Err(failed(&self.reference, why.to_owned()))
+        Err(registry_error(&self.reference, reason.to_owned()))
     }
 
     /// Sends a request to a place that the registry has named. Only the registry itself gets the credentials.
-    async fn send_to(&self, place: &Url, request: RequestBuilder) -> Result<Response> {
-        let own = Url::parse(&self.url).map(|own| own.origin());
-        if own.is_ok_and(|own| own == place.origin()) {
+    async fn send_to(&self, location: &Url, request: RequestBuilder) -> Result<Response> {
+        let origin = Url::parse(&self.url).map(|origin| origin.origin());
+        if origin.is_ok_and(|origin| origin == location.origin()) {
             return self.send(request).await;
         }
-        let answer = request.send().await.map_err(|error| self.broken(&error))?;
-        if answer.status().is_success() { Ok(answer) } else { Err(self.error_of(answer).await) }
+        let response = request.send().await.map_err(|error| self.transport_error(&error))?;
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.status_error(response).await)
+        }
     }
 }

@@ -1,7 +1,7 @@
 use std::io::Cursor;
 
 use super::*;
-use crate::image::digest::of_bytes;
+use crate::image::digest::from_bytes;
 use crate::image::manifest::{Descriptor, LAYER, Manifest, OCI_CONFIG};
 use crate::image::tests::fixture::{RawTar, docker_archive, load, store};
 
@@ -16,7 +16,7 @@ fn layer(content: &str) -> Vec<u8> {
 /// Stores a one-layer image as a peer would send it, and returns the digest of its manifest.
 async fn receive(store: &ImageStore, layer: &[u8], diff_id: &str) -> String {
     let put = async |kind: &str, bytes: Vec<u8>| {
-        let descriptor = Descriptor::new(kind, of_bytes(&bytes), bytes.len() as u64);
+        let descriptor = Descriptor::new(kind, from_bytes(&bytes), bytes.len() as u64);
         store.put_blob(&descriptor.digest, Cursor::new(bytes)).await.unwrap();
         descriptor
     };
@@ -30,7 +30,7 @@ async fn receive(store: &ImageStore, layer: &[u8], diff_id: &str) -> String {
 }
 
 #[tokio::test]
-async fn cached_image_is_unreachable_by_digest_or_id_under_another_name() {
+async fn cached_image_is_inaccessible_by_digest_or_id() {
     let (_dir, store) = store().await;
     let private = load(&store, "bank/private:1", &layer("private")).await;
     let old = load(&store, "shop/web:1", &layer("old")).await;
@@ -50,9 +50,9 @@ async fn cached_image_is_unreachable_by_digest_or_id_under_another_name() {
 }
 
 #[tokio::test]
-async fn restricted_fetch_creates_no_tag_and_grants_only_its_stack() {
+async fn restricted_fetch_grants_stack_access_without_tagging() {
     let (_dir, store) = store().await;
-    let digest = receive(&store, &layer("a"), &of_bytes(&layer("a"))).await;
+    let digest = receive(&store, &layer("a"), &from_bytes(&layer("a"))).await;
     let image = store.commit("app:1", &digest, Some(&shop(false))).await.unwrap();
     assert!(image.repo_tags.is_empty());
     let name = format!("app@{digest}");
@@ -64,7 +64,7 @@ async fn restricted_fetch_creates_no_tag_and_grants_only_its_stack() {
 }
 
 #[tokio::test]
-async fn restricted_image_cannot_claim_unpacked_layers_of_another_image() {
+async fn restricted_image_cannot_claim_foreign_layers() {
     let (_dir, store) = store().await;
     let layers = ["base", "private"].map(|content| (layer(content), layer(content)));
     store.load(Cursor::new(docker_archive("bank/private:1", &layers))).await.unwrap();
@@ -77,7 +77,7 @@ async fn restricted_image_cannot_claim_unpacked_layers_of_another_image() {
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
 
     let chain_text = format!("{} {}", base.chain_id, top.diff_id);
-    assert_eq!(of_bytes(chain_text.as_bytes()), top.chain_id);
+    assert_eq!(from_bytes(chain_text.as_bytes()), top.chain_id);
     let chain_as_layer = receive(&store, chain_text.as_bytes(), &top.chain_id).await;
     let error = store.commit("app:1", &chain_as_layer, Some(&shop(true))).await.unwrap_err();
     assert!(matches!(error, ImageError::Invalid(_)), "{error}");
@@ -87,7 +87,7 @@ async fn restricted_image_cannot_claim_unpacked_layers_of_another_image() {
 }
 
 #[tokio::test]
-async fn untrusted_archive_does_not_replace_a_tag() {
+async fn untrusted_archive_does_not_replace_tag() {
     let (_dir, store) = store().await;
     let original = load(&store, "app:1", &layer("original")).await;
     let archive = docker_archive("app:1", &[(layer("other"), layer("other"))]);

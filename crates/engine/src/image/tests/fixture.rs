@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tar::{EntryType, Header};
 
-use crate::image::digest::of_bytes;
+use crate::image::digest::from_bytes;
 use crate::image::{ImageStore, LoadedImage, RegistryAccess};
 
 /// A tar that may break every rule: names and links are written as they are.
@@ -90,7 +90,7 @@ pub(in crate::image) fn header(kind: EntryType, name: &str, link: &str, size: u6
 
 /// A docker archive of one image. `layers` pairs the uncompressed tar with what the archive holds.
 pub(in crate::image) fn docker_archive(tag: &str, layers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
-    let diff_ids: Vec<String> = layers.iter().map(|(plain, _)| of_bytes(plain)).collect();
+    let diff_ids: Vec<String> = layers.iter().map(|(plain, _)| from_bytes(plain)).collect();
     let config = serde_json::json!({
         "architecture": "amd64",
         "os": "linux",

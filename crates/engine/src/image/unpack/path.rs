@@ -22,27 +22,27 @@ pub(super) struct EntryPath {
 impl EntryPath {
     /// A leading `/` means the layer's root, as in every container engine; `..` is refused.
     pub(super) fn parse(raw: &[u8]) -> Result<Self> {
-        let refuse = |reason: &str| ImageError::UnsafeEntry {
+        let reject = |reason: &str| ImageError::UnsafeEntry {
             path: excerpt(raw),
             reason: reason.to_owned(),
         };
         if raw.len() > MAX_PATH {
-            return Err(refuse("the path is longer than 4095 bytes"));
+            return Err(reject("the path is longer than 4095 bytes"));
         }
         if raw.contains(&0) {
-            return Err(refuse("the path holds a zero byte"));
+            return Err(reject("the path holds a zero byte"));
         }
         let mut parent = PathBuf::new();
         let mut name: Option<OsString> = None;
         for component in raw.split(|b| *b == b'/').filter(|c| !c.is_empty() && *c != b".") {
             if component == b".." {
-                return Err(refuse("\"..\" could leave the layer"));
+                return Err(reject("\"..\" could leave the layer"));
             }
             if component.len() > MAX_NAME {
-                return Err(refuse("a name in it is longer than 255 bytes"));
+                return Err(reject("a name in it is longer than 255 bytes"));
             }
-            if let Some(above) = name.replace(OsString::from_vec(component.to_vec())) {
-                parent.push(above);
+            if let Some(previous) = name.replace(OsString::from_vec(component.to_vec())) {
+                parent.push(previous);
             }
         }
         Ok(Self { parent, name })
@@ -58,7 +58,7 @@ impl EntryPath {
     }
 
     /// The whole path, empty for the root.
-    pub(super) fn whole(&self) -> PathBuf {
+    pub(super) fn full_path(&self) -> PathBuf {
         match &self.name {
             Some(name) => self.parent.join(name),
             None => PathBuf::new(),
@@ -74,20 +74,20 @@ impl EntryPath {
     pub(super) fn sibling(&self, name: &[u8]) -> Result<Self> {
         let mut sibling = Self::parse(name)?;
         if sibling.name.is_none() || !sibling.parent.as_os_str().is_empty() {
-            return Err(self.refuse("the whiteout names nothing"));
+            return Err(self.reject("the whiteout names nothing"));
         }
         sibling.parent.clone_from(&self.parent);
         Ok(sibling)
     }
 
     /// The error that refuses this entry.
-    pub(super) fn refuse(&self, reason: &str) -> ImageError {
+    pub(super) fn reject(&self, reason: &str) -> ImageError {
         ImageError::UnsafeEntry { path: self.to_string(), reason: reason.to_owned() }
     }
 }
 
 impl fmt::Display for EntryPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&excerpt(self.whole().as_os_str().as_bytes()))
+        f.write_str(&excerpt(self.full_path().as_os_str().as_bytes()))
     }
 }

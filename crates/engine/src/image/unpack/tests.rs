@@ -14,12 +14,12 @@ use crate::image::tests::fixture::{RawTar, header};
 use crate::removal;
 
 /// A layer's folder with a bystander beside it that no layer may touch.
-struct Ground {
+struct Fixture {
     dir: tempfile::TempDir,
     layer: PathBuf,
 }
 
-impl Ground {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let layer = dir.path().join("layer");
@@ -46,10 +46,10 @@ impl Ground {
 }
 
 #[test]
-fn hostile_entries_are_refused_and_touch_nothing_outside() {
+fn rejects_malicious_entries_without_escaping() {
     let tar = RawTar::default;
     let outside = "../outside";
-    for (what, hostile) in [
+    for (case, malicious) in [
         ("dot dot", tar().file("../outside/new", b"x")),
         ("dot dot inside", tar().file("a/../../outside/new", b"x")),
         ("dot dot folder", tar().dir("../outside")),
@@ -73,63 +73,63 @@ fn hostile_entries_are_refused_and_touch_nothing_outside() {
         ("a root that is a file", tar().file("/", b"")),
         ("a full folder replaced", tar().file("d/f", b"").symlink("d", outside)),
     ] {
-        let ground = Ground::new();
-        let error = ground.unpack(hostile).expect_err(what);
-        assert!(matches!(error, ImageError::UnsafeEntry { .. }), "{what}: {error}");
-        assert!(ground.outside_is_untouched(), "{what}");
+        let fixture = Fixture::new();
+        let error = fixture.unpack(malicious).expect_err(case);
+        assert!(matches!(error, ImageError::UnsafeEntry { .. }), "{case}: {error}");
+        assert!(fixture.outside_is_untouched(), "{case}");
     }
 }
 
 #[test]
-fn a_symlink_that_is_a_leaf_is_replaced_and_not_followed() {
-    let ground = Ground::new();
+fn replaces_leaf_symlink_without_following() {
+    let fixture = Fixture::new();
     let tar = RawTar::default()
         .symlink("a", "../outside/secret")
         .file("a", b"mine")
         .symlink("d", "../outside")
         .dir("d")
         .file("d/f", b"mine");
-    ground.unpack(tar).unwrap();
-    assert_eq!(fs::read(ground.layer.join("a")).unwrap(), b"mine");
-    assert!(ground.layer.join("d").symlink_metadata().unwrap().is_dir());
-    assert!(ground.outside_is_untouched());
+    fixture.unpack(tar).unwrap();
+    assert_eq!(fs::read(fixture.layer.join("a")).unwrap(), b"mine");
+    assert!(fixture.layer.join("d").symlink_metadata().unwrap().is_dir());
+    assert!(fixture.outside_is_untouched());
 }
 
 #[test]
-fn absolute_names_and_links_stay_within_the_layer() {
-    let ground = Ground::new();
+fn absolute_paths_resolve_within_layer() {
+    let fixture = Fixture::new();
     let tar = RawTar::default().file("/etc/x", b"1").hard_link("/y", "/etc/x");
-    ground.unpack(tar).unwrap();
-    assert_eq!(fs::read(ground.layer.join("y")).unwrap(), b"1");
-    assert_eq!(fs::metadata(ground.layer.join("etc/x")).unwrap().nlink(), 2);
+    fixture.unpack(tar).unwrap();
+    assert_eq!(fs::read(fixture.layer.join("y")).unwrap(), b"1");
+    assert_eq!(fs::metadata(fixture.layer.join("etc/x")).unwrap().nlink(), 2);
 }
 
 #[test]
-fn headers_that_disagree_about_a_size_are_refused() {
-    let ground = Ground::new();
+fn rejects_conflicting_header_sizes() {
+    let fixture = Fixture::new();
     let smuggle = RawTar::default().pax(&[("size", b"0")]).file("a", &[b'x'; 512]);
-    let error = ground.unpack(smuggle).unwrap_err();
+    let error = fixture.unpack(smuggle).unwrap_err();
     assert!(error.to_string().contains("disagree"), "{error}");
     assert!(matches!(error, ImageError::UnsafeEntry { .. }));
 }
 
 #[test]
-fn broken_archives_are_refused() {
-    let cut = RawTar::default().file("a", &[0; 2048]).finish();
-    let ground = Ground::new();
-    assert!(unpack(&cut[..1024], &ground.layer, MAX_UNPACKED).is_err());
+fn rejects_malformed_archives() {
+    let archive = RawTar::default().file("a", &[0; 2048]).finish();
+    let fixture = Fixture::new();
+    assert!(unpack(&archive[..1024], &fixture.layer, MAX_UNPACKED).is_err());
     let mut checksum = RawTar::default().file("a", b"x").finish();
     checksum[0] = b'b';
-    assert!(unpack(&checksum[..], &ground.layer, MAX_UNPACKED).is_err());
+    assert!(unpack(&checksum[..], &fixture.layer, MAX_UNPACKED).is_err());
     let sparse = RawTar::default().pax(&[("GNU.sparse.major", b"1")]).file("s", b"x");
-    assert!(matches!(ground.unpack(sparse), Err(ImageError::Unsupported(_))));
+    assert!(matches!(fixture.unpack(sparse), Err(ImageError::Unsupported(_))));
     let unknown = RawTar::default().entry(EntryType::new(b'Q'), "q", "", b"");
-    assert!(matches!(ground.unpack(unknown), Err(ImageError::Unsupported(_))));
+    assert!(matches!(fixture.unpack(unknown), Err(ImageError::Unsupported(_))));
 }
 
 #[test]
-fn owners_modes_times_and_attributes_are_kept() {
-    let ground = Ground::new();
+fn preserves_owner_mode_mtime_and_xattrs() {
+    let fixture = Fixture::new();
     let mut setuid = header(EntryType::Regular, "bin/su", "", 2);
     setuid.set_mode(0o4755);
     setuid.set_uid(7);
@@ -146,39 +146,39 @@ fn owners_modes_times_and_attributes_are_kept() {
         ])
         .with_header(setuid, b"su")
         .entry(EntryType::Fifo, "pipe", "", b"");
-    ground.unpack(tar).unwrap();
-    let path = ground.layer.join("bin/su");
+    fixture.unpack(tar).unwrap();
+    let path = fixture.layer.join("bin/su");
     let meta = fs::metadata(&path).unwrap();
     assert_eq!((meta.uid(), meta.gid(), meta.mode() & 0o7777), (7, 8, 0o4755));
     assert_eq!((meta.mtime(), meta.mtime_nsec()), (1_000_000_000, 250_000_000));
-    assert_eq!(fs::metadata(ground.layer.join("bin")).unwrap().mtime(), 1_000_000_000);
-    assert!(fs::metadata(ground.layer.join("pipe")).unwrap().file_type().is_fifo());
+    assert_eq!(fs::metadata(fixture.layer.join("bin")).unwrap().mtime(), 1_000_000_000);
+    assert!(fs::metadata(fixture.layer.join("pipe")).unwrap().file_type().is_fifo());
     assert_eq!(xattr(&path, "user.note").as_deref(), Some(&b"kept"[..]));
     assert_eq!(xattr(&path, "security.capability").as_deref(), Some(&capability[..]));
     assert_eq!(xattr(&path, "trusted.overlay.redirect"), None);
 }
 
 #[test]
-fn a_time_before_all_others_is_refused() {
+fn rejects_out_of_range_mtime() {
     let tar = RawTar::default().pax(&[("mtime", b"-9223372036854775808.5")]).file("a", b"x");
-    assert!(matches!(Ground::new().unpack(tar), Err(ImageError::UnsafeEntry { .. })));
+    assert!(matches!(Fixture::new().unpack(tar), Err(ImageError::UnsafeEntry { .. })));
 }
 
 #[test]
-fn devices_are_made_with_their_numbers() {
-    let ground = Ground::new();
+fn creates_device_nodes() {
+    let fixture = Fixture::new();
     let mut null = header(EntryType::Char, "null", "", 0);
     null.set_device_major(1).unwrap();
     null.set_device_minor(3).unwrap();
     null.set_mode(0o666);
-    ground.unpack(RawTar::default().with_header(null, b"")).unwrap();
-    let meta = fs::metadata(ground.layer.join("null")).unwrap();
+    fixture.unpack(RawTar::default().with_header(null, b"")).unwrap();
+    let meta = fs::metadata(fixture.layer.join("null")).unwrap();
     assert_eq!((meta.rdev(), meta.permissions().mode() & 0o777), (0x103, 0o666));
 }
 
 #[test]
-fn whiteouts_become_overlayfs_marks_and_spare_what_the_layer_brings() {
-    let ground = Ground::new();
+fn converts_whiteouts_without_hiding_layer_entries() {
+    let fixture = Fixture::new();
     let tar = RawTar::default()
         .file("etc/.wh.gone", b"")
         .file("kept", b"new")
@@ -188,15 +188,15 @@ fn whiteouts_become_overlayfs_marks_and_spare_what_the_layer_brings() {
         .file("opaque/.wh..wh..opq", b"")
         .file("opaque/.wh..wh.plnk", b"")
         .file("opaque/f", b"1");
-    ground.unpack(tar).unwrap();
-    let gone = fs::symlink_metadata(ground.layer.join("etc/gone")).unwrap();
-    assert!(gone.file_type().is_char_device() && gone.rdev() == 0);
-    assert_eq!(fs::read(ground.layer.join("kept")).unwrap(), b"new");
-    for folder in ["again", "opaque"] {
-        let mark = xattr(&ground.layer.join(folder), "trusted.overlay.opaque");
-        assert_eq!(mark.as_deref(), Some(&b"y"[..]), "{folder}");
+    fixture.unpack(tar).unwrap();
+    let whiteout = fs::symlink_metadata(fixture.layer.join("etc/gone")).unwrap();
+    assert!(whiteout.file_type().is_char_device() && whiteout.rdev() == 0);
+    assert_eq!(fs::read(fixture.layer.join("kept")).unwrap(), b"new");
+    for dir in ["again", "opaque"] {
+        let mark = xattr(&fixture.layer.join(dir), "trusted.overlay.opaque");
+        assert_eq!(mark.as_deref(), Some(&b"y"[..]), "{dir}");
     }
-    assert_eq!(fs::read_dir(ground.layer.join("opaque")).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(fixture.layer.join("opaque")).unwrap().count(), 1);
 }
 
 fn xattr(path: &std::path::Path, name: &str) -> Option<Vec<u8>> {
@@ -213,17 +213,17 @@ fn xattr(path: &std::path::Path, name: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_name_without_an_end_is_refused_in_few_words() {
-    let ground = Ground::new();
+fn rejects_long_path_with_short_error() {
+    let fixture = Fixture::new();
     let name = "n".repeat(900 << 10);
     let long = RawTar::default().pax(&[("path", name.as_bytes())]).file("short", b"x");
-    let error = ground.unpack(long).unwrap_err().to_string();
+    let error = fixture.unpack(long).unwrap_err().to_string();
     assert!(error.contains("longer than 4095 bytes") && error.len() < 300, "{error}");
 }
 
 #[test]
-fn holes_of_sparse_files_count_as_what_they_take_of_the_disk() {
-    let ground = Ground::new();
+fn sparse_holes_are_charged_to_quota() {
+    let fixture = Fixture::new();
     // One block of data at the end of a hole of 1 GiB: half a kilobyte in the archive.
     let mut sparse = tar::Header::new_gnu();
     sparse.set_path("hole").unwrap();
@@ -238,21 +238,21 @@ fn holes_of_sparse_files_count_as_what_they_take_of_the_disk() {
     gnu.sparse[0].set_offset(1 << 30);
     gnu.sparse[0].set_length(512);
     let tar = RawTar::default().with_header(sparse, &[b'x'; 512]).finish();
-    let error = unpack(&tar[..], &ground.layer, 1 << 20).unwrap_err();
-    assert!(matches!(error, ImageError::OverLimit { .. }), "{error}");
-    assert!(!ground.layer.join("hole").exists());
+    let error = unpack(&tar[..], &fixture.layer, 1 << 20).unwrap_err();
+    assert!(matches!(error, ImageError::LimitExceeded { .. }), "{error}");
+    assert!(!fixture.layer.join("hole").exists());
 }
 
 #[test]
-fn folders_that_many_entries_have_above_them_are_not_made_for_each_anew() {
-    let (ground, deep) = (Ground::new(), "a/".repeat(2000));
+fn deep_shared_parents_unpack_quickly() {
+    let (fixture, deep) = (Fixture::new(), "a/".repeat(2000));
     let tar = (0..2000).fold(RawTar::default(), |tar, number| {
         let path = format!("{deep}{number}/f");
         tar.pax(&[("path", path.as_bytes())]).file("short", b"")
     });
-    let began = Instant::now();
-    ground.unpack(tar).unwrap();
+    let start = Instant::now();
+    fixture.unpack(tar).unwrap();
     // It took minutes.
-    assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
-    removal::remove(&ground.layer).unwrap();
+    assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
+    removal::remove(&fixture.layer).unwrap();
 }

@@ -37,7 +37,7 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
 /// Returns whether a directory is on procfs or sysfs, whose files are not all readable and do not belong to the container.
 fn is_kernel_state(directory: &Inode) -> bool {
     let kinds = [PROC_SUPER_MAGIC, SYSFS_MAGIC];
-    fstatfs(directory).is_ok_and(|found| kinds.contains(&found.filesystem_type()))
+    fstatfs(directory).is_ok_and(|stat| kinds.contains(&stat.filesystem_type()))
 }
 
 struct Packer<W: Write> {
@@ -48,36 +48,36 @@ struct Packer<W: Write> {
 
 impl<W: Write> Packer<W> {
     fn add(&mut self, inode: &Inode, name: &Path) -> io::Result<()> {
-        let found = inode.metadata();
+        let metadata = inode.metadata();
         let mut header = Header::new_gnu();
-        header.set_metadata(found);
+        header.set_metadata(metadata);
         header.set_size(0);
-        if found.is_dir() {
+        if metadata.is_dir() {
             // Joining an empty component adds the trailing slash.
             self.append(header, &name.join(""), None, io::empty())
-        } else if found.is_symlink() {
+        } else if metadata.is_symlink() {
             self.append(header, name, Some(&inode.link_target()?), io::empty())
-        } else if !found.is_file() {
+        } else if !metadata.is_file() {
             Ok(())
         } else if let Some(first) = self.earlier_name(inode, name) {
             header.set_entry_type(EntryType::Link);
             self.append(header, name, Some(&first), io::empty())
         } else {
-            header.set_size(found.len());
+            header.set_size(metadata.len());
             // The file may change its length while it is read, but the entry must match its header.
-            let data = inode.open()?.take(found.len()).chain(io::repeat(0)).take(found.len());
+            let data = inode.open()?.take(metadata.len()).chain(io::repeat(0)).take(metadata.len());
             self.append(header, name, None, data)
         }
     }
 
     /// Returns the name under which the file is already in the archive, or records `name` as its first name.
     fn earlier_name(&mut self, inode: &Inode, name: &Path) -> Option<PathBuf> {
-        let found = inode.metadata();
-        if found.nlink() < 2 {
+        let metadata = inode.metadata();
+        if metadata.nlink() < 2 {
             return None;
         }
         let first =
-            self.hard_links.entry((found.dev(), found.ino())).or_insert_with(|| name.into());
+            self.hard_links.entry((metadata.dev(), metadata.ino())).or_insert_with(|| name.into());
         (first != name).then(|| first.clone())
     }
 
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_keep_their_prefix_and_hard_links_are_stored_once() {
+    fn preserves_prefix_and_deduplicates_hard_links() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("a")).unwrap();
         fs::write(dir.path().join("a/f"), "text").unwrap();

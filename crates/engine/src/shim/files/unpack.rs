@@ -38,14 +38,14 @@ pub fn unpack(mut input: impl Read, directory: &Path, keep_owners: bool) -> io::
 
 /// Rejects a read-only destination before anything is extracted, with Docker's messages.
 fn check_destination(directory: &Path) -> io::Result<()> {
-    let found = fs::metadata(directory)?;
-    if !found.is_dir() {
+    let metadata = fs::metadata(directory)?;
+    if !metadata.is_dir() {
         return Err(ErrorKind::NotADirectory.into());
     }
     if !statvfs(directory)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Ok(());
     }
-    let is_root = found.dev() == fs::metadata("/")?.dev();
+    let is_root = metadata.dev() == fs::metadata("/")?.dev();
     let mount = if is_root { "container rootfs" } else { "mounted volume" };
     Err(io::Error::new(ErrorKind::ReadOnlyFilesystem, format!("{mount} is marked read-only")))
 }

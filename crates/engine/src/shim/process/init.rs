@@ -59,11 +59,11 @@ fn release_resources() {
 
 /// Replaces this process's command line, which has folders of the host that the container must not see.
 fn replace_arguments() {
-    let about = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The name of the process comes before, in parentheses, and may hold any text.
-    let numbers = about.rsplit_once(") ").map_or("", |(_, numbers)| numbers);
-    let mut place = numbers.split(' ').skip(ARGUMENTS_FIELD).map(|text| text.parse::<usize>());
-    if let (Some(Ok(start)), Some(Ok(end))) = (place.next(), place.next())
+    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
+    let mut addresses = fields.split(' ').skip(ARGUMENTS_FIELD).map(|text| text.parse::<usize>());
+    if let (Some(Ok(start)), Some(Ok(end))) = (addresses.next(), addresses.next())
         && start != 0
         && end > start + NAME.len()
     {

@@ -17,7 +17,7 @@ use crate::wire::{Failure, Kind, MAX_REQUEST, Request, ShimState, frame, header,
 const MAX_PENDING: usize = 64 << 10;
 
 /// The longest wait for a client that does not read, after the container has ended.
-const LAST_WORDS: Duration = Duration::from_secs(10);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub enum Role {
     /// Gets the exit status when the container ends.
     Waiting,
     /// Gets what the container writes, and its exit status.
-    Listening,
+    Attached,
     /// Gets the exit status of the command with this process id, and its output or streams.
     Exec(Pid),
     /// The answer is complete. The connection closes when all of it is sent.
@@ -38,9 +38,9 @@ pub struct Client {
     pub stream: UnixStream,
     pub role: Role,
     /// Whether the client has disconnected.
-    pub gone: bool,
+    pub disconnected: bool,
     /// Whether the client wants nothing more of its command, which may go on without it.
-    pub lets_go: bool,
+    pub detach_requested: bool,
     input: Vec<u8>,
     pending: Vec<u8>,
 }
@@ -50,7 +50,7 @@ impl Client {
         stream.set_nonblocking(true).ok()?;
         let (input, pending) = (Vec::new(), Vec::new());
         let role = Role::Requesting;
-        Some(Self { stream, role, gone: false, lets_go: false, input, pending })
+        Some(Self { stream, role, disconnected: false, detach_requested: false, input, pending })
     }
 
     /// The events to poll for.
@@ -63,7 +63,7 @@ impl Client {
     }
 
     /// Whether more output may be read for this client.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_PENDING
     }
 
@@ -79,15 +79,15 @@ impl Client {
         loop {
             match self.stream.read(&mut buffer) {
                 Ok(0) => {
-                    self.gone = true;
+                    self.disconnected = true;
                     return Ok(None);
                 }
-                Ok(_) if self.role != Role::Requesting => self.lets_go = true,
+                Ok(_) if self.role != Role::Requesting => self.detach_requested = true,
                 Ok(count) => self.input.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => {
-                    self.gone = true;
+                    self.disconnected = true;
                     return Ok(None);
                 }
             }
@@ -114,7 +114,7 @@ impl Client {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(_) => {
-                    self.gone = true;
+                    self.disconnected = true;
                     return;
                 }
             }
@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// Answers that the request is done, or failed.
-    pub fn conclude(&mut self, result: Result<(), Failure>) {
+    pub fn send_result(&mut self, result: Result<(), Failure>) {
         match result {
             Ok(()) => {
                 self.role = Role::Done;
@@ -146,10 +146,10 @@ impl Client {
 
     /// Answers that the command runs, and sends copies of the descriptors of its streams.
     pub fn confirm(&mut self, descriptors: &[RawFd]) {
-        let answer = frame(Kind::Ok, &[]);
+        let response = frame(Kind::Ok, &[]);
         // This is the first answer, so there is room for it unless the client has gone.
-        if send_descriptors(self.stream.as_raw_fd(), &answer, descriptors).is_err() {
-            self.gone = true;
+        if send_descriptors(self.stream.as_raw_fd(), &response, descriptors).is_err() {
+            self.disconnected = true;
         }
     }
 
@@ -172,14 +172,14 @@ impl Client {
 
     /// Sends the container's exit status to a client that waits, before the shim ends.
     pub fn send_final_exit(&mut self, status: &ExitStatus) {
-        if !matches!(self.role, Role::Waiting | Role::Listening | Role::Exec(_)) {
+        if !matches!(self.role, Role::Waiting | Role::Attached | Role::Exec(_)) {
             return;
         }
         self.send_exit(status);
         // The last words of the container may still wait for a listener who is busy for a moment.
         if !self.pending.is_empty()
             && self.stream.set_nonblocking(false).is_ok()
-            && self.stream.set_write_timeout(Some(LAST_WORDS)).is_ok()
+            && self.stream.set_write_timeout(Some(FINAL_FLUSH_TIMEOUT)).is_ok()
         {
             let _ = self.stream.write_all(&self.pending);
         }

@@ -8,17 +8,17 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::client::Role;
-use super::{Server, reads_left};
-use crate::shim::exec::{Place, Program, Running, spawn};
+use super::{Server, max_drain_reads};
+use crate::shim::exec::{ExecKind, ExecProcess, ExecTarget, spawn};
 use crate::shim::failure;
 use crate::shim::pipe::{read_some, set_nonblocking};
 use crate::shim::release_code_pages;
-use crate::shim::stdio::Outside;
+use crate::shim::stdio::ParentStdio;
 use crate::state::ExitStatus;
 use crate::wire::{Failure, Kind, Streams};
 
 /// Most bytes of a failure that are read: the default capacity of a pipe.
-const MAX_FAILURE: u64 = 64 << 10;
+const MAX_FAILURE_BYTES: u64 = 64 << 10;
 
 /// Who reads the output of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Reader {
     /// The client, which gets the descriptors when the command runs.
     Client,
     /// Nobody: the shim drops it, so that the command does not have to wait.
-    Nobody,
+    Discard,
 }
 
 /// A command that has not been reaped yet.
@@ -36,13 +36,13 @@ pub struct Command {
     pub pid: Pid,
     /// The pipe for a failure. `None` after it was read.
     pub status: Option<OwnedFd>,
-    pub streams: Outside,
+    pub streams: ParentStdio,
     pub reader: Reader,
 }
 
 impl Command {
-    fn new(running: Running, reader: Reader) -> Option<Self> {
-        let Running { pid, status, streams } = running;
+    fn new(running: ExecProcess, reader: Reader) -> Option<Self> {
+        let ExecProcess { pid, status, streams } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
@@ -55,7 +55,7 @@ impl Command {
     fn take_status(&mut self) -> Option<Result<(), Failure>> {
         let mut text = String::new();
         // The read ends with an error if the pipe is still open, and keeps what it has read before.
-        let _ = File::from(self.status.take()?).take(MAX_FAILURE).read_to_string(&mut text);
+        let _ = File::from(self.status.take()?).take(MAX_FAILURE_BYTES).read_to_string(&mut text);
         Some(serde_json::from_str(&text).map_or(Ok(()), Err))
     }
 
@@ -73,7 +73,7 @@ impl Command {
         let signal = match self.reader {
             Reader::Shim => Signal::SIGKILL,
             Reader::Client => Signal::SIGHUP,
-            Reader::Nobody => return,
+            Reader::Discard => return,
         };
         // Without these, writing fails, and a terminal is closed.
         self.streams.outputs = [None, None];
@@ -88,23 +88,23 @@ impl Command {
 
 impl Server {
     /// Runs a command for a client, with streams of its own if these are given.
-    pub(super) fn exec(&mut self, index: usize, program: Program<'_>, streams: Option<Streams>) {
+    pub(super) fn exec(&mut self, index: usize, kind: ExecKind<'_>, streams: Option<Streams>) {
         let client = &mut self.clients[index];
         if self.container.started_at.is_none() {
             client.fail(&failure("the container is not running"));
             return;
         }
-        let place = Place {
+        let target = ExecTarget {
             dir: &self.container.dir,
             init: self.container.init,
             notifier: &self.notifier.registration,
         };
         let reader = match streams {
             None => Reader::Shim,
-            Some(Streams { detached: true, .. }) => Reader::Nobody,
+            Some(Streams { detached: true, .. }) => Reader::Discard,
             Some(_) => Reader::Client,
         };
-        match spawn(&place, program, streams) {
+        match spawn(&target, kind, streams) {
             Ok(running) => {
                 client.role = Role::Exec(running.pid);
                 self.commands.extend(Command::new(running, reader));
@@ -116,12 +116,12 @@ impl Server {
     /// Tells the client whether its command runs. One that asked for streams gets them.
     pub(super) fn command_status(&mut self, index: usize) {
         let command = &mut self.commands[index];
-        let Some(outcome) = command.take_status() else { return };
+        let Some(result) = command.take_status() else { return };
         for client in self.clients.iter_mut().filter(|c| c.role == Role::Exec(command.pid)) {
-            match (&outcome, command.reader) {
+            match (&result, command.reader) {
                 (Err(failure), _) => client.fail(failure),
                 (Ok(()), Reader::Shim) => {}
-                (Ok(()), Reader::Nobody) => client.confirm(&[]),
+                (Ok(()), Reader::Discard) => client.confirm(&[]),
                 (Ok(()), Reader::Client) => client.confirm(&command.streams.descriptors()),
             }
         }
@@ -141,18 +141,18 @@ impl Server {
     }
 
     /// Drops the output of a client's command from now on.
-    pub(super) fn let_go(&mut self, client: usize) {
+    pub(super) fn detach_command(&mut self, client: usize) {
         let role = self.clients[client].role;
         for command in self.commands.iter_mut().filter(|c| role == Role::Exec(c.pid)) {
-            command.reader = Reader::Nobody;
+            command.reader = Reader::Discard;
         }
     }
 
-    pub(super) fn command_ended(&mut self, index: usize, status: &ExitStatus) {
+    pub(super) fn handle_command_exit(&mut self, index: usize, status: &ExitStatus) {
         self.command_status(index);
         // Whoever else reads finds the rest in the pipe.
         if self.commands[index].reader == Reader::Shim {
-            for _ in 0..reads_left(&self.commands[index].streams.outputs[0]) {
+            for _ in 0..max_drain_reads(&self.commands[index].streams.outputs[0]) {
                 self.command_output(index, 0);
             }
         }
@@ -167,8 +167,8 @@ impl Server {
     }
 
     /// Ends the commands of clients that have disconnected.
-    pub(super) fn end_abandoned(&mut self) {
-        for client in self.clients.iter().filter(|client| client.gone) {
+    pub(super) fn kill_abandoned_commands(&mut self) {
+        for client in self.clients.iter().filter(|client| client.disconnected) {
             for command in self.commands.iter_mut().filter(|c| client.role == Role::Exec(c.pid)) {
                 command.abandon();
             }

@@ -31,11 +31,11 @@ use crate::state::ExitStatus;
 const MAX_FILTERS: usize = 1024;
 
 /// Where the link of a filter's descriptor in `/proc` leads.
-const LISTENER: &str = "anon_inode:seccomp notify";
+const LISTENER_LINK: &str = "anon_inode:seccomp notify";
 
 /// Calls in a second for which the child stays in the shim's cgroup. Moving it to the container's takes tens of milliseconds,
 /// which only programs with more calls than this have to wait.
-const FREE_CALLS: u32 = 50;
+const MAX_UNCHARGED_CALLS: u32 = 50;
 
 /// Answers the notifications of a container's filters.
 pub struct SeccompNotifier {
@@ -43,29 +43,29 @@ pub struct SeccompNotifier {
     pub registration: OwnedFd,
     inbox: OwnedFd,
     filters: Vec<Listener>,
-    opening: Option<Opening>,
-    rate: Rate,
+    pending_call: Option<PendingCall>,
+    rate: RateLimiter,
 }
 
 /// Counts the calls in the present second.
-struct Rate {
-    begun: Instant,
+struct RateLimiter {
+    window_start: Instant,
     calls: u32,
 }
 
-impl Rate {
+impl RateLimiter {
     /// Counts a call. Returns false if there were too many.
     fn allows(&mut self, now: Instant) -> bool {
-        if now.duration_since(self.begun) >= Duration::from_secs(1) {
-            *self = Self { begun: now, calls: 0 };
+        if now.duration_since(self.window_start) >= Duration::from_secs(1) {
+            *self = Self { window_start: now, calls: 0 };
         }
         self.calls += 1;
-        self.calls <= FREE_CALLS
+        self.calls <= MAX_UNCHARGED_CALLS
     }
 }
 
 /// A call that a child is carrying out.
-struct Opening {
+struct PendingCall {
     process: Pid,
     listener: OwnedFd,
     call: u64,
@@ -74,7 +74,7 @@ struct Opening {
 struct Listener {
     fd: OwnedFd,
     /// Whether no process has the filter any more.
-    ended: bool,
+    closed: bool,
 }
 
 impl SeccompNotifier {
@@ -82,60 +82,62 @@ impl SeccompNotifier {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let (registration, inbox) =
             socketpair(AddressFamily::Unix, SockType::Datagram, None, flags)?;
-        let rate = Rate { begun: Instant::now(), calls: 0 };
-        Ok(Self { registration, inbox, filters: Vec::new(), opening: None, rate })
+        let rate = RateLimiter { window_start: Instant::now(), calls: 0 };
+        Ok(Self { registration, inbox, filters: Vec::new(), pending_call: None, rate })
     }
 
     /// Descriptors to poll: the inbox, then the filters. While a call is being carried out, the filters wait.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let filters = self.filters.iter().filter(|_| self.opening.is_none());
+        let filters = self.filters.iter().filter(|_| self.pending_call.is_none());
         let filters = filters.map(|listener| &listener.fd);
         std::iter::once(&self.inbox).chain(filters).map(AsFd::as_fd)
     }
 
     /// Handles an event of the descriptor with this index in [`Self::sources`].
-    pub fn answer(&mut self, index: usize, events: PollFlags, container: &Container) {
+    pub fn handle_event(&mut self, index: usize, events: PollFlags, container: &Container) {
         match index.checked_sub(1).and_then(|index| self.filters.get_mut(index)) {
             None => self.register(),
             // The filter is polled again when the present call is done.
-            Some(_) if self.opening.is_some() => {}
+            Some(_) if self.pending_call.is_some() => {}
             Some(listener) if events.contains(PollFlags::POLLIN) => match receive(&listener.fd) {
                 Ok(Some(call)) => {
                     let charged = (!self.rate.allows(Instant::now())).then_some(container);
-                    self.opening = answer(&listener.fd, &call, charged);
+                    self.pending_call = handle_call(&listener.fd, &call, charged);
                 }
                 Ok(None) => {}
-                Err(_) => listener.ended = true,
+                Err(_) => listener.closed = true,
             },
-            Some(listener) => listener.ended = true,
+            Some(listener) => listener.closed = true,
         }
     }
 
     /// Handles the end of a child. If it has not carried out its call, the caller gets the error.
-    pub fn ended(&mut self, process: Pid, status: &ExitStatus) {
-        let Some(opening) = self.opening.take_if(|opening| opening.process == process) else {
+    pub fn handle_child_exit(&mut self, process: Pid, status: &ExitStatus) {
+        let Some(pending_call) =
+            self.pending_call.take_if(|pending_call| pending_call.process == process)
+        else {
             return;
         };
         match status {
             ExitStatus { signal: Some(_), .. } => {
-                refuse(&opening.listener, opening.call, Errno::ENOMEM);
+                deny(&pending_call.listener, pending_call.call, Errno::ENOMEM);
             }
             ExitStatus { code: 0, .. } => {}
             ExitStatus { code, .. } => {
-                refuse(&opening.listener, opening.call, Errno::from_raw(*code));
+                deny(&pending_call.listener, pending_call.call, Errno::from_raw(*code));
             }
         }
     }
 
     /// Drops filters that have ended. Must not be called between [`Self::sources`] and [`Self::answer`], which use their indices.
-    pub fn clean(&mut self) {
-        self.filters.retain(|listener| !listener.ended);
+    pub fn cleanup(&mut self) {
+        self.filters.retain(|listener| !listener.closed);
         self.filters.truncate(MAX_FILTERS);
     }
 
     fn register(&mut self) {
-        let came = receive_descriptors(&self.inbox).into_iter().filter(is_listener);
-        self.filters.extend(came.map(|fd| Listener { fd, ended: false }));
+        let received = receive_descriptors(&self.inbox).into_iter().filter(is_listener);
+        self.filters.extend(received.map(|fd| Listener { fd, closed: false }));
     }
 }
 
@@ -143,11 +145,11 @@ impl SeccompNotifier {
 /// the descriptor itself could take for ever.
 fn is_listener(fd: &OwnedFd) -> bool {
     let target = fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd()));
-    target.is_ok_and(|target| target.as_os_str() == LISTENER)
+    target.is_ok_and(|target| target.as_os_str() == LISTENER_LINK)
 }
 
 /// The arguments with which a program opens a socket.
-struct Request {
+struct SocketArgs {
     family: libc::c_int,
     kind: libc::c_int,
     protocol: libc::c_int,
@@ -175,37 +177,39 @@ fn receive(listener: &OwnedFd) -> nix::Result<Option<libc::seccomp_notif>> {
 }
 
 /// Has a child carry out the call. The child joins the cgroup of `charged`, if given.
-fn answer(
+fn handle_call(
     listener: &OwnedFd,
     call: &libc::seccomp_notif,
     charged: Option<&Container>,
-) -> Option<Opening> {
-    let begun = begin(listener, call, charged);
-    begun.inspect_err(|error| refuse(listener, call.id, *error)).ok()
+) -> Option<PendingCall> {
+    let result = spawn_handler(listener, call, charged);
+    result.inspect_err(|error| deny(listener, call.id, *error)).ok()
 }
 
-fn begin(
+fn spawn_handler(
     listener: &OwnedFd,
     call: &libc::seccomp_notif,
     charged: Option<&Container>,
-) -> nix::Result<Opening> {
+) -> nix::Result<PendingCall> {
     let copy = listener.try_clone().map_err(|e| errno(&e))?;
     // SAFETY: this process has one thread, so the child may use the heap freely.
     match unsafe { nix::unistd::fork() }? {
         ForkResult::Child => {
             let join =
                 |container: &Container| cgroup::join(&container.cgroup, container.init.as_raw());
-            let done = charged
+            let result = charged
                 .map_or(Ok(()), join)
                 .map_err(|e| errno(&e))
                 // The memory may be a file on a server that does not answer, so the shim must not read it.
-                .and_then(|()| read(listener, call))
-                .and_then(|request| give(listener, call, &request, &open(call, &request)?));
+                .and_then(|()| read_request(listener, call))
+                .and_then(|request| {
+                    inject_socket(listener, call, &request, &open_socket(call, &request)?)
+                });
             // The exit code carries the error number, which is small enough.
-            exit(done.map_or_else(|error| (error as i32).max(1), |()| 0))
+            exit(result.map_or_else(|error| (error as i32).max(1), |()| 0))
         }
         ForkResult::Parent { child } => {
-            Ok(Opening { process: child, listener: copy, call: call.id })
+            Ok(PendingCall { process: child, listener: copy, call: call.id })
         }
     }
 }
@@ -215,7 +219,7 @@ fn errno(error: &io::Error) -> Errno {
 }
 
 /// Reads the arguments from the memory of the caller. An error if the address family is not allowed.
-fn read(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<Request> {
+fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<SocketArgs> {
     let mut bytes = [0; 12];
     let memory = File::open(format!("/proc/{}/mem", call.pid));
     memory
@@ -227,33 +231,37 @@ fn read(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<Request> 
         libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)
     };
     Errno::result(valid)?;
-    let number = |at: usize| {
-        libc::c_int::from_ne_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+    let int_at = |offset: usize| {
+        libc::c_int::from_ne_bytes([
+            bytes[offset],
+            bytes[offset + 1],
+            bytes[offset + 2],
+            bytes[offset + 3],
+        ])
     };
-    let request = Request { family: number(0), kind: number(4), protocol: number(8) };
+    let request = SocketArgs { family: int_at(0), kind: int_at(4), protocol: int_at(8) };
     let allowed =
         u32::try_from(request.family).is_ok_and(|family| is_family_allowed(family.into()));
     if allowed { Ok(request) } else { Err(Errno::EPERM) }
 }
 
 /// Opens the socket as the caller would. Changes this process for good.
-fn open(call: &libc::seccomp_notif, request: &Request) -> nix::Result<OwnedFd> {
+fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<OwnedFd> {
     let status = fs::read_to_string(format!("/proc/{}/status", call.pid));
     let status = status.map_err(|_| Errno::ESRCH)?;
-    let held = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let held = held.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
+    let caps = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let caps = caps.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
     // The id may be that of a thread, for which pidfd_open(2) fails, so the namespaces are opened by path.
     let namespace = |kind: &str| File::open(format!("/proc/{}/ns/{kind}", call.pid));
     let network = namespace("net").map_err(|_| Errno::ESRCH)?;
     let users = namespace("user").map_err(|_| Errno::ESRCH)?;
-    let number =
-        |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(|e| errno(&e));
+    let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(|e| errno(&e));
     nix::sched::setns(network, CloneFlags::CLONE_NEWNET)?;
     // A process cannot enter the user namespace that it is in.
-    if number(users.metadata())? != number(fs::metadata("/proc/self/ns/user"))? {
+    if inode(users.metadata())? != inode(fs::metadata("/proc/self/ns/user"))? {
         nix::sched::setns(users, CloneFlags::CLONE_NEWUSER)?;
     }
-    capabilities::set(held).map_err(|()| Errno::EPERM)?;
+    capabilities::set(caps).map_err(|()| Errno::EPERM)?;
     // SAFETY: plain numbers. The result is checked before it is owned.
     let socket = unsafe { libc::socket(request.family, request.kind, request.protocol) };
     // SAFETY: the descriptor is new, and nobody else owns it.
@@ -261,13 +269,13 @@ fn open(call: &libc::seccomp_notif, request: &Request) -> nix::Result<OwnedFd> {
 }
 
 /// Ends the call with the socket as its result.
-fn give(
+fn inject_socket(
     listener: &impl AsFd,
     call: &libc::seccomp_notif,
-    request: &Request,
+    request: &SocketArgs,
     socket: &OwnedFd,
 ) -> nix::Result<()> {
-    let answer = libc::seccomp_notif_addfd {
+    let response = libc::seccomp_notif_addfd {
         id: call.id,
         flags: libc::SECCOMP_ADDFD_FLAG_SEND as u32,
         srcfd: socket.as_raw_fd().unsigned_abs(),
@@ -276,17 +284,17 @@ fn give(
     };
     let listener = listener.as_fd().as_raw_fd();
     // SAFETY: the kernel reads an answer of exactly this type.
-    let given =
-        unsafe { libc::ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const answer) };
-    Errno::result(given).map(drop)
+    let ret =
+        unsafe { libc::ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const response) };
+    Errno::result(ret).map(drop)
 }
 
-fn refuse(listener: &OwnedFd, call: u64, error: Errno) {
-    let mut answer =
+fn deny(listener: &OwnedFd, call: u64, error: Errno) {
+    let mut response =
         libc::seccomp_notif_resp { id: call, val: 0, error: -(error as i32), flags: 0 };
     // A program that has ended needs no answer.
     // SAFETY: the kernel reads an answer of exactly this type.
-    unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut answer) };
+    unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut response) };
 }
 
 #[cfg(test)]
@@ -322,10 +330,10 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_somebody_else_has_taken_is_not_waited_for() {
+    fn receive_does_not_block_on_consumed_notification() {
         let mut notifier = SeccompNotifier::new().unwrap();
         let confinement = confinement(&notifier.registration);
-        let program = thread::spawn(move || {
+        let caller = thread::spawn(move || {
             nix::sys::prctl::set_no_new_privs().unwrap();
             assert!(confinement.apply(|| Ok(())).is_ok());
             // SAFETY: takes nothing.
@@ -337,12 +345,12 @@ mod tests {
         wait_for_input(filter);
         let call = receive(filter).unwrap().unwrap();
         assert!(receive(filter).unwrap().is_none());
-        refuse(filter, call.id, Errno::EPERM);
-        assert_eq!(program.join().unwrap(), -1);
+        deny(filter, call.id, Errno::EPERM);
+        assert_eq!(caller.join().unwrap(), -1);
     }
 
     #[test]
-    fn what_is_no_filter_is_not_listened_to() {
+    fn ignores_non_listener_descriptors() {
         let mut notifier = SeccompNotifier::new().unwrap();
         let (read, write) = pipe().unwrap();
         nix::unistd::write(&write, b"x").unwrap();
@@ -353,11 +361,11 @@ mod tests {
     }
 
     #[test]
-    fn so_many_calls_of_each_second_are_free() {
-        let begun = Instant::now();
-        let mut rate = Rate { begun, calls: 0 };
+    fn rate_limit_resets_every_second() {
+        let window_start = Instant::now();
+        let mut rate = RateLimiter { window_start, calls: 0 };
         let mut free = |millis| {
-            let now = begun + Duration::from_millis(millis);
+            let now = window_start + Duration::from_millis(millis);
             (0..100).filter(|_| rate.allows(now)).count()
         };
         assert_eq!([free(0), free(999), free(1000)], [50, 0, 50]);

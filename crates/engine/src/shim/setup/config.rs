@@ -107,6 +107,6 @@ fn namespace_list(plan: &Plan) -> Vec<Value> {
         Sharing::Other(path) => Some(json!({ "type": kind, "path": path })),
         Sharing::Host => None,
     };
-    let others = namespaces::of(plan).map(|(kind, _, sharing)| (kind, sharing));
-    [("pid", plan.pid.clone())].into_iter().chain(others).filter_map(entry).collect()
+    let remaining = namespaces::list(plan).map(|(kind, _, sharing)| (kind, sharing));
+    [("pid", plan.pid.clone())].into_iter().chain(remaining).filter_map(entry).collect()
 }

@@ -34,9 +34,9 @@ use crate::volume::DATA;
 use crate::{cgroup, removal};
 
 /// Folder beside the volume's content, for a copy that is being made.
-const PARTIAL: &str = "_fill.partial";
+const PARTIAL_DIR: &str = "_fill.partial";
 /// Folder beside the volume's content, for a complete copy whose entries are being moved in.
-const COMPLETE: &str = "_fill";
+const COMPLETE_DIR: &str = "_fill";
 
 /// Why a volume could not be filled.
 #[derive(Debug)]
@@ -54,15 +54,15 @@ impl From<String> for CopyError {
 
 /// Copies `target` within `root` into `volume` if that is empty. Does nothing if the image has no folder there.
 pub fn fill(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> {
-    let wanted = OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY | OpenFlags::O_CLOEXEC;
-    let source = root.resolve(target).and_then(|handle| handle.reopen(wanted));
+    let flags = OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY | OpenFlags::O_CLOEXEC;
+    let source = root.resolve(target).and_then(|handle| handle.reopen(flags));
     let source = source.ok().map(OwnedFd::from);
-    let Some(place) = volume.parent().filter(|_| volume.ends_with(DATA)) else {
+    let Some(parent) = volume.parent().filter(|_| volume.ends_with(DATA)) else {
         return fill_directly(volume, source);
     };
-    let lock = lock_folder(place)?;
-    match folder(lock.as_fd(), Path::new(DATA)) {
-        Ok(content) => fill_beside(place, lock.as_fd(), &content, source),
+    let lock = lock_dir(parent)?;
+    match open_dir(lock.as_fd(), Path::new(DATA)) {
+        Ok(content) => fill_staged(parent, lock.as_fd(), &content, source),
         // If something is mounted on the content, nothing can be moved into it from beside.
         Err(Errno::EXDEV) => fill_directly(volume, source),
         Err(error) => Err(format!("open {}: {error}", volume.display()).into()),
@@ -70,56 +70,57 @@ pub fn fill(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> 
 }
 
 /// Waits for other shims that fill the same volume.
-fn lock_folder(path: &Path) -> Result<Flock<File>, String> {
+fn lock_dir(path: &Path) -> Result<Flock<File>, String> {
     let open = File::open(path).map_err(|e| format!("open {}: {e}", path.display()))?;
     Flock::lock(open, FlockArg::LockExclusive)
         .map_err(|(_, e)| format!("lock {}: {e}", path.display()))
 }
 
 fn fill_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyError> {
-    let lock = lock_folder(volume)?;
+    let lock = lock_dir(volume)?;
     let content = lock.try_clone().map_err(|e| format!("open {}: {e}", volume.display()))?;
     let content = OwnedFd::from(content);
     match source {
-        Some(from) if names(&content)?.is_empty() => TreeCopy::new(from, content).copy(),
+        Some(from) if list_dir(&content)?.is_empty() => TreeCopy::new(from, content).copy(),
         _ => Ok(()),
     }
 }
 
-fn fill_beside(
-    place: &Path,
-    place_fd: BorrowedFd<'_>,
+fn fill_staged(
+    parent: &Path,
+    parent_fd: BorrowedFd<'_>,
     content: &OwnedFd,
     source: Option<OwnedFd>,
 ) -> Result<(), CopyError> {
-    let (partial, whole) = (place.join(PARTIAL), place.join(COMPLETE));
-    if !whole.exists() {
+    let (partial, complete) = (parent.join(PARTIAL_DIR), parent.join(COMPLETE_DIR));
+    if !complete.exists() {
         let Some(from) = source else { return Ok(()) };
-        if !names(content)?.is_empty() {
+        if !list_dir(content)?.is_empty() {
             return Ok(());
         }
-        if names(&from)?.is_empty() {
-            return adopt(content, &examine(&from)?, Path::new(""));
+        if list_dir(&from)?.is_empty() {
+            return copy_dir_metadata(content, &stat_dir(&from)?, Path::new(""));
         }
         discard(&partial)?;
         fs::create_dir(&partial).map_err(|e| format!("make {}: {e}", partial.display()))?;
-        let to = folder(place_fd, Path::new(PARTIAL))
+        let to = open_dir(parent_fd, Path::new(PARTIAL_DIR))
             .map_err(|e| format!("open {}: {e}", partial.display()))?;
-        if let Err(failed) = TreeCopy::new(from, to).copy() {
+        if let Err(err) = TreeCopy::new(from, to).copy() {
             // An incomplete copy may have filled the disk.
             let _ = discard(&partial);
-            return Err(failed);
+            return Err(err);
         }
-        fs::rename(&partial, &whole).map_err(|e| format!("rename {}: {e}", partial.display()))?;
+        fs::rename(&partial, &complete)
+            .map_err(|e| format!("rename {}: {e}", partial.display()))?;
     }
-    let copy = folder(place_fd, Path::new(COMPLETE))
-        .map_err(|e| format!("open {}: {e}", whole.display()))?;
-    let like = examine(&copy)?;
-    for name in names(&copy)? {
+    let copy = open_dir(parent_fd, Path::new(COMPLETE_DIR))
+        .map_err(|e| format!("open {}: {e}", complete.display()))?;
+    let stat = stat_dir(&copy)?;
+    for name in list_dir(&copy)? {
         move_in(&copy, content, &name).map_err(|e| format!("place {}: {e}", name.display()))?;
     }
-    adopt(content, &like, Path::new(""))?;
-    Ok(discard(&whole)?)
+    copy_dir_metadata(content, &stat, Path::new(""))?;
+    Ok(discard(&complete)?)
 }
 
 /// Moves an entry into the volume, unless a container has made one with the same name meanwhile.
@@ -152,35 +153,35 @@ impl TreeCopy {
 
     /// Copies everything, and gives the copy's folder the owner, mode and times of the original.
     fn copy(&self) -> Result<(), CopyError> {
-        let mut folders = vec![PathBuf::new()];
+        let mut dirs = vec![PathBuf::new()];
         let mut next = 0;
-        while let Some(path) = folders.get(next).cloned() {
-            folders.extend(self.copy_folder(&path)?);
+        while let Some(path) = dirs.get(next).cloned() {
+            dirs.extend(self.copy_dir(&path)?);
             next += 1;
         }
         // A folder's time changes while it is filled, so it is set last.
-        for path in folders.iter().rev() {
-            let (from, to) = self.both(path)?;
-            adopt(&to, &examine(&from)?, path)?;
+        for path in dirs.iter().rev() {
+            let (from, to) = self.open_pair(path)?;
+            copy_dir_metadata(&to, &stat_dir(&from)?, path)?;
         }
         Ok(())
     }
 
     /// Copies the entries of one folder. Returns the folders among them, which are still empty.
-    fn copy_folder(&self, path: &Path) -> Result<Vec<PathBuf>, CopyError> {
-        let (from, to) = self.both(path)?;
-        let mut folders = Vec::new();
-        for name in names(&from)? {
+    fn copy_dir(&self, path: &Path) -> Result<Vec<PathBuf>, CopyError> {
+        let (from, to) = self.open_pair(path)?;
+        let mut dirs = Vec::new();
+        for name in list_dir(&from)? {
             let path = path.join(&name);
-            let is_folder = self
+            let is_dir = self
                 .link(from.as_fd(), to.as_fd(), &path)
-                .and_then(|done| Ok(!done && copy_entry(from.as_fd(), to.as_fd(), &name)?))
+                .and_then(|linked| Ok(!linked && copy_entry(from.as_fd(), to.as_fd(), &name)?))
                 .map_err(|e| CopyError { reason: e.to_string(), file: path.clone() })?;
-            if is_folder {
-                folders.push(path);
+            if is_dir {
+                dirs.push(path);
             }
         }
-        Ok(folders)
+        Ok(dirs)
     }
 
     /// Links a file that was copied under another name already. Returns false if it was not. With a copy for each link, a large
@@ -196,13 +197,13 @@ impl TreeCopy {
             names.insert((meta.st_dev, meta.st_ino), path.to_owned());
             return Ok(false);
         };
-        let place = folder(self.to.as_fd(), first.parent().unwrap_or(Path::new("")))?;
-        linkat(&place, first.file_name().unwrap_or_default(), to, name, AtFlags::empty())?;
+        let parent = open_dir(self.to.as_fd(), first.parent().unwrap_or(Path::new("")))?;
+        linkat(&parent, first.file_name().unwrap_or_default(), to, name, AtFlags::empty())?;
         Ok(true)
     }
 
-    fn both(&self, path: &Path) -> Result<(OwnedFd, OwnedFd), CopyError> {
-        let open = |root: &OwnedFd| folder(root.as_fd(), path);
+    fn open_pair(&self, path: &Path) -> Result<(OwnedFd, OwnedFd), CopyError> {
+        let open = |root: &OwnedFd| open_dir(root.as_fd(), path);
         open(&self.from)
             .and_then(|from| Ok((from, open(&self.to)?)))
             .map_err(|e| CopyError { reason: format!("open a folder: {e}"), file: path.to_owned() })
@@ -210,7 +211,7 @@ impl TreeCopy {
 }
 
 /// Opens a folder beneath `root` without following links or leaving the mount.
-fn folder(root: BorrowedFd<'_>, path: &Path) -> nix::Result<OwnedFd> {
+fn open_dir(root: BorrowedFd<'_>, path: &Path) -> nix::Result<OwnedFd> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let resolve = ResolveFlag::RESOLVE_BENEATH
         | ResolveFlag::RESOLVE_NO_SYMLINKS
@@ -220,8 +221,8 @@ fn folder(root: BorrowedFd<'_>, path: &Path) -> nix::Result<OwnedFd> {
     openat2(root, path, OpenHow::new().flags(flags).resolve(resolve))
 }
 
-fn names(folder: &OwnedFd) -> Result<Vec<OsString>, String> {
-    let entries = fs::read_dir(format!("/proc/self/fd/{}/", folder.as_raw_fd()));
+fn list_dir(dir: &OwnedFd) -> Result<Vec<OsString>, String> {
+    let entries = fs::read_dir(format!("/proc/self/fd/{}/", dir.as_raw_fd()));
     entries
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect())
         .map_err(|e| format!("list folder: {e}"))
@@ -240,13 +241,13 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Res
         SFlag::S_IFREG => return copy_file(from, to, name, &meta).map(|()| false),
         SFlag::S_IFLNK => symlinkat(readlinkat(from, name)?.as_os_str(), to, name)?,
         // Without device rules, an image could bring devices that its container is not allowed to make.
-        SFlag::S_IFCHR | SFlag::S_IFBLK if !cgroup::limits_devices() => return Ok(false),
+        SFlag::S_IFCHR | SFlag::S_IFBLK if !cgroup::supports_device_limits() => return Ok(false),
         SFlag::S_IFIFO | SFlag::S_IFCHR | SFlag::S_IFBLK => {
             // The mode is given here, because changing it later would follow a link that has taken the name.
-            let masked = umask(Mode::empty());
-            let made = mknodat(to, name, kind, mode(&meta), meta.st_rdev);
-            umask(masked);
-            made?;
+            let old_umask = umask(Mode::empty());
+            let result = mknodat(to, name, kind, mode(&meta), meta.st_rdev);
+            umask(old_umask);
+            result?;
         }
         // Sockets are not copied: they are of no use without their listener.
         _ => return Ok(false),
@@ -272,24 +273,24 @@ fn copy_file(
     Ok(())
 }
 
-fn examine(folder: &OwnedFd) -> Result<FileStat, String> {
-    fstat(folder).map_err(|e| format!("examine a folder: {e}"))
+fn stat_dir(dir: &OwnedFd) -> Result<FileStat, String> {
+    fstat(dir).map_err(|e| format!("examine a folder: {e}"))
 }
 
-fn adopt(folder: &OwnedFd, like: &FileStat, path: &Path) -> Result<(), CopyError> {
-    set_metadata(folder, like).map_err(|e| {
+fn copy_dir_metadata(dir: &OwnedFd, stat: &FileStat, path: &Path) -> Result<(), CopyError> {
+    set_metadata(dir, stat).map_err(|e| {
         let reason = format!("set owner, mode and times of a folder: {e}");
         CopyError { reason, file: path.to_owned() }
     })
 }
 
 /// The owner comes first, because changing it clears set-user-id bits.
-fn set_metadata(file: &impl AsFd, like: &FileStat) -> nix::Result<()> {
-    let (uid, gid) = owner(like);
+fn set_metadata(file: &impl AsFd, stat: &FileStat) -> nix::Result<()> {
+    let (uid, gid) = owner(stat);
     fchown(file, uid, gid)?;
-    fchmod(file, mode(like))?;
-    let accessed = TimeSpec::new(like.st_atime, like.st_atime_nsec);
-    futimens(file, &accessed, &TimeSpec::new(like.st_mtime, like.st_mtime_nsec))
+    fchmod(file, mode(stat))?;
+    let accessed = TimeSpec::new(stat.st_atime, stat.st_atime_nsec);
+    futimens(file, &accessed, &TimeSpec::new(stat.st_mtime, stat.st_mtime_nsec))
 }
 
 fn owner(meta: &FileStat) -> (Option<Uid>, Option<Gid>) {
@@ -307,11 +308,11 @@ mod tests {
     use super::*;
 
     /// An image's root with files at `/data`, an empty volume, and something of the host's.
-    struct Case {
+    struct Fixture {
         dir: tempfile::TempDir,
     }
 
-    impl Case {
+    impl Fixture {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             for name in ["image/data/sub", "volume/_data", "host"] {
@@ -336,114 +337,116 @@ mod tests {
             fill(&root, Path::new("/data"), &self.path("volume/_data"))
         }
 
-        fn text(&self, name: &str) -> Option<String> {
+        fn read(&self, name: &str) -> Option<String> {
             fs::read_to_string(self.path(name)).ok()
         }
 
         /// Nothing but the volume's content is left in its folder.
-        fn assert_tidy(&self) {
+        fn assert_no_staging_dirs(&self) {
             assert_eq!(fs::read_dir(self.path("volume")).unwrap().count(), 1);
         }
     }
 
     #[test]
-    fn a_link_in_the_place_of_a_file_is_not_followed() {
-        let case = Case::new();
-        symlink(case.path("host/file"), case.path("volume/_data/file")).unwrap();
-        let (from, to) = (case.open("image/data"), case.open("volume/_data"));
+    fn does_not_follow_symlink_at_file_destination() {
+        let fixture = Fixture::new();
+        symlink(fixture.path("host/file"), fixture.path("volume/_data/file")).unwrap();
+        let (from, to) = (fixture.open("image/data"), fixture.open("volume/_data"));
         let error = copy_entry(from.as_fd(), to.as_fd(), OsStr::new("file")).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(case.text("host/file").unwrap(), "the host's");
+        assert_eq!(fixture.read("host/file").unwrap(), "the host's");
     }
 
     #[test]
-    fn a_folder_that_has_become_a_link_is_not_entered() {
-        let case = Case::new();
-        symlink(case.path("host"), case.path("volume/_data/sub")).unwrap();
-        let tree = TreeCopy::new(case.open("image/data"), case.open("volume/_data"));
-        tree.copy_folder(Path::new("sub")).unwrap_err();
-        assert!(!case.path("host/deep").exists());
+    fn does_not_enter_symlinked_directory() {
+        let fixture = Fixture::new();
+        symlink(fixture.path("host"), fixture.path("volume/_data/sub")).unwrap();
+        let tree = TreeCopy::new(fixture.open("image/data"), fixture.open("volume/_data"));
+        tree.copy_dir(Path::new("sub")).unwrap_err();
+        assert!(!fixture.path("host/deep").exists());
     }
 
     #[test]
-    fn an_empty_volume_gets_content_owners_modes_and_times() {
-        let case = Case::new();
-        let (source, mode) = (case.path("image/data"), 0o2750);
+    fn copies_content_and_metadata_into_empty_volume() {
+        let fixture = Fixture::new();
+        let (source, mode) = (fixture.path("image/data"), 0o2750);
         fs::set_permissions(&source, fs::Permissions::from_mode(mode)).unwrap();
         symlink("file", source.join("link")).unwrap();
-        case.fill().unwrap();
-        assert_eq!(case.text("volume/_data/sub/deep").unwrap(), "deep");
-        let link = fs::read_link(case.path("volume/_data/link")).unwrap();
+        fixture.fill().unwrap();
+        assert_eq!(fixture.read("volume/_data/sub/deep").unwrap(), "deep");
+        let link = fs::read_link(fixture.path("volume/_data/link")).unwrap();
         assert_eq!(link, Path::new("file"));
         let (original, copy) =
-            (fs::metadata(&source).unwrap(), fs::metadata(case.path("volume/_data")).unwrap());
+            (fs::metadata(&source).unwrap(), fs::metadata(fixture.path("volume/_data")).unwrap());
         assert_eq!(copy.mode() & 0o7777, mode);
         assert_eq!((copy.mtime(), copy.mtime_nsec()), (original.mtime(), original.mtime_nsec()));
-        case.assert_tidy();
+        fixture.assert_no_staging_dirs();
     }
 
     #[test]
-    fn a_file_of_several_names_is_copied_once() {
-        let case = Case::new();
+    fn preserves_hard_links() {
+        let fixture = Fixture::new();
         for name in ["hard", "sub/hard"] {
-            let data = case.path("image/data");
+            let data = fixture.path("image/data");
             fs::hard_link(data.join("file"), data.join(name)).unwrap();
         }
-        case.fill().unwrap();
-        assert_eq!(fs::metadata(case.path("volume/_data/sub/hard")).unwrap().nlink(), 3);
-        assert_eq!(case.text("volume/_data/hard").unwrap(), "new");
-        case.assert_tidy();
+        fixture.fill().unwrap();
+        assert_eq!(fs::metadata(fixture.path("volume/_data/sub/hard")).unwrap().nlink(), 3);
+        assert_eq!(fixture.read("volume/_data/hard").unwrap(), "new");
+        fixture.assert_no_staging_dirs();
     }
 
     #[test]
-    fn a_volume_that_has_content_is_left_alone() {
-        let case = Case::new();
-        fs::write(case.path("volume/_data/own"), "own").unwrap();
-        case.fill().unwrap();
-        assert_eq!(case.text("volume/_data/file"), None);
-        case.assert_tidy();
+    fn skips_non_empty_volume() {
+        let fixture = Fixture::new();
+        fs::write(fixture.path("volume/_data/own"), "own").unwrap();
+        fixture.fill().unwrap();
+        assert_eq!(fixture.read("volume/_data/file"), None);
+        fixture.assert_no_staging_dirs();
     }
 
     #[test]
-    fn what_is_beside_a_folder_of_the_node_is_left_alone() {
-        let case = Case::new();
-        fs::create_dir(case.path("host/app")).unwrap();
-        fs::create_dir_all(case.path("host/_fill/other")).unwrap();
-        let root = Root::open(case.path("image")).unwrap();
-        fill(&root, Path::new("/data"), &case.path("host/app")).unwrap();
-        assert_eq!(case.text("host/app/sub/deep").unwrap(), "deep");
-        assert!(case.path("host/_fill/other").exists() && !case.path("host/app/other").exists());
+    fn host_directory_copy_leaves_siblings_untouched() {
+        let fixture = Fixture::new();
+        fs::create_dir(fixture.path("host/app")).unwrap();
+        fs::create_dir_all(fixture.path("host/_fill/other")).unwrap();
+        let root = Root::open(fixture.path("image")).unwrap();
+        fill(&root, Path::new("/data"), &fixture.path("host/app")).unwrap();
+        assert_eq!(fixture.read("host/app/sub/deep").unwrap(), "deep");
+        assert!(
+            fixture.path("host/_fill/other").exists() && !fixture.path("host/app/other").exists()
+        );
     }
 
     #[test]
-    fn an_interrupted_copy_is_made_again_and_a_whole_one_is_moved_in() {
-        let case = Case::new();
-        fs::create_dir(case.path("volume/_fill.partial")).unwrap();
-        fs::write(case.path("volume/_fill.partial/file"), "ha").unwrap();
-        case.fill().unwrap();
-        assert_eq!(case.text("volume/_data/file").unwrap(), "new");
+    fn recovers_from_interrupted_copy() {
+        let fixture = Fixture::new();
+        fs::create_dir(fixture.path("volume/_fill.partial")).unwrap();
+        fs::write(fixture.path("volume/_fill.partial/file"), "ha").unwrap();
+        fixture.fill().unwrap();
+        assert_eq!(fixture.read("volume/_data/file").unwrap(), "new");
         // The same crash, later: one entry was moved, one was not.
-        fs::create_dir(case.path("volume/_fill")).unwrap();
-        fs::rename(case.path("volume/_data/sub"), case.path("volume/_fill/sub")).unwrap();
-        case.fill().unwrap();
-        assert_eq!(case.text("volume/_data/sub/deep").unwrap(), "deep");
-        case.assert_tidy();
+        fs::create_dir(fixture.path("volume/_fill")).unwrap();
+        fs::rename(fixture.path("volume/_data/sub"), fixture.path("volume/_fill/sub")).unwrap();
+        fixture.fill().unwrap();
+        assert_eq!(fixture.read("volume/_data/sub/deep").unwrap(), "deep");
+        fixture.assert_no_staging_dirs();
     }
 
     #[test]
-    fn those_who_start_together_all_find_the_whole_content() {
-        let case = Case::new();
+    fn concurrent_callers_observe_complete_content() {
+        let fixture = Fixture::new();
         for number in 0..200 {
-            fs::write(case.path("image/data").join(number.to_string()), "x").unwrap();
+            fs::write(fixture.path("image/data").join(number.to_string()), "x").unwrap();
         }
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
-                    case.fill().unwrap();
-                    assert_eq!(fs::read_dir(case.path("volume/_data")).unwrap().count(), 202);
+                    fixture.fill().unwrap();
+                    assert_eq!(fs::read_dir(fixture.path("volume/_data")).unwrap().count(), 202);
                 });
             }
         });
-        case.assert_tidy();
+        fixture.assert_no_staging_dirs();
     }
 }

@@ -16,7 +16,7 @@ use super::namespaces;
 use crate::plan::{Plan, StandardStreams};
 use crate::shim::process::{self, Confinement, init};
 use crate::shim::status::{NOT_FOUND, fail};
-use crate::shim::stdio::Inside;
+use crate::shim::stdio::ChildStdio;
 use crate::shim::user::User;
 use crate::shim::user_namespace::Entry;
 use crate::shim::{capabilities, failure, terminal};
@@ -44,7 +44,7 @@ pub struct FirstProcess<'a> {
 impl FirstProcess<'_> {
     /// Notifies `parent` once the mounts exist and waits for its hooks, then notifies it again once the container can be started.
     /// Returns an exit code only if the parent has failed, which reports its own error.
-    pub fn run(&self, stdio: Inside, sources: Sources<'_>, parent: &Channel) -> i32 {
+    pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
         let filesystem = self.or_fail(self.mount(stdio, sources).map_err(failure));
         if parent.notify().and_then(|()| parent.wait()).is_err() {
             return 1;
@@ -59,11 +59,11 @@ impl FirstProcess<'_> {
     }
 
     fn or_fail<T>(&self, result: Result<T, Failure>) -> T {
-        result.unwrap_or_else(|problem| fail(self.status, &problem))
+        result.unwrap_or_else(|err| fail(self.status, &err))
     }
 
     /// Enters the namespaces and creates the mounts.
-    fn mount(&self, stdio: Inside, sources: Sources<'_>) -> Result<Filesystem<'_>, String> {
+    fn mount(&self, stdio: ChildStdio, sources: Sources<'_>) -> Result<Filesystem<'_>, String> {
         let [stdin, stdout, stderr] = stdio;
         nix::unistd::setsid()
             .and_then(|_| dup2_stdin(stdin))
@@ -80,7 +80,7 @@ impl FirstProcess<'_> {
 
     /// Enters the filesystem and applies the process settings. Afterwards the host's files are unreachable.
     fn enter(&self, filesystem: Filesystem<'_>, parent: &Channel) -> Result<(), Failure> {
-        let held = capabilities::mask(&profile::all_held());
+        let caps = capabilities::mask(&profile::available_capabilities());
         let workdir = filesystem.create_workdir().map_err(failure)?;
         if self.plan.no_new_privileges {
             nix::sys::prctl::set_no_new_privs()
@@ -90,28 +90,28 @@ impl FirstProcess<'_> {
         if let Some(profile) = &self.plan.apparmor {
             apparmor::apply_at_exec(profile).map_err(failure)?;
         }
-        let mut kept = vec![self.status, self.start.as_raw_fd(), parent.as_raw_fd()];
-        kept.extend(self.confinement.notifier);
-        kept.extend(self.entry.as_ref().map(AsRawFd::as_raw_fd));
-        close_descriptors_except(&kept);
-        process::change_directory(&workdir).map_err(|problem| failure(problem.message))?;
+        let mut keep = vec![self.status, self.start.as_raw_fd(), parent.as_raw_fd()];
+        keep.extend(self.confinement.notifier);
+        keep.extend(self.entry.as_ref().map(AsRawFd::as_raw_fd));
+        close_descriptors_except(&keep);
+        process::change_directory(&workdir).map_err(|err| failure(err.message))?;
         self.open_streams()?;
         self.plan.ulimits.iter().try_for_each(process::set_limit)?;
         // With a user namespace, the user changes after that has been entered.
         if self.entry.is_some() { User::root().apply() } else { self.user.apply() }?;
         // Changing the user clears the effective capabilities, which the confinement still needs.
-        capabilities::set(held).map_err(|()| failure("restore the effective capabilities"))
+        capabilities::set(caps).map_err(|()| failure("restore the effective capabilities"))
     }
 
     /// Replaces the standard streams that must be files of the container.
     fn open_streams(&self) -> Result<(), Failure> {
         if let Some(size) = self.plan.terminal {
-            terminal::begin(size, self.plan.on_host(self.user.uid))?;
+            terminal::allocate(size, self.plan.to_host_id(self.user.uid))?;
             // In a bind mount of the host's /dev, this mount could propagate to the host's console.
             if self.plan.mounts.iter().all(|mount| mount.target() != Path::new("/dev")) {
                 dev::bind_console().map_err(|e| failure(format!("mount /dev/console: {e}")))?;
             }
-        } else if StandardStreams::of(self.plan) == StandardStreams::Output {
+        } else if StandardStreams::from_plan(self.plan) == StandardStreams::Output {
             File::open("/dev/null")
                 .and_then(|null| Ok(dup2_stdin(null)?))
                 .map_err(|e| failure(format!("open /dev/null: {e}")))?;
@@ -122,7 +122,10 @@ impl FirstProcess<'_> {
     /// Returns the path of the command.
     fn command(&self, env: &[String]) -> Result<PathBuf, Failure> {
         let missing = || Failure { message: "no command specified".to_owned(), code: NOT_FOUND };
-        process::find(self.plan.args.first().ok_or_else(missing)?, process::search_path(env))
+        process::find_executable(
+            self.plan.args.first().ok_or_else(missing)?,
+            process::search_path(env),
+        )
     }
 
     /// Confines this process and returns the path of the command.
@@ -133,7 +136,7 @@ impl FirstProcess<'_> {
             return self.confinement.apply(|| Ok(())).map(|()| path);
         };
         entry.enter()?;
-        self.confinement.apply(|| entry.become_user())?;
+        self.confinement.apply(|| entry.switch_user())?;
         // Only a process with the container's user can check which commands it may execute.
         self.command(env)
     }
@@ -147,7 +150,7 @@ impl FirstProcess<'_> {
         }
         if self.plan.terminal.is_some() {
             // Without a controlling terminal the command still runs, but Ctrl-C has no effect.
-            let _ = terminal::control();
+            let _ = terminal::set_controlling();
         }
         process::execute(&path, &self.plan.args)
     }

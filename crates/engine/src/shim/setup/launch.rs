@@ -47,21 +47,22 @@ pub struct Child {
 
 /// Forks a process that runs `body` and exits with its result. The calling process must be single-threaded.
 pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, String> {
-    let (ours, theirs) = UnixStream::pair().map_err(|e| format!("create a socket pair: {e}"))?;
+    let (parent_end, child_end) =
+        UnixStream::pair().map_err(|e| format!("create a socket pair: {e}"))?;
     // Other processes in a shared PID namespace must not reach the host through the child's entries in /proc.
     nix::sys::prctl::set_dumpable(false).map_err(|e| format!("prctl: {e}"))?;
     let namespace = ChildPidNamespace::set(&plan.pid)?;
     // SAFETY: this process has one thread, so the child may use the heap.
     let pid = match unsafe { nix::unistd::fork() }.map_err(|e| format!("fork: {e}"))? {
         ForkResult::Child => {
-            drop((ours, namespace));
-            let channel = Channel(theirs);
+            drop((parent_end, namespace));
+            let channel = Channel(child_end);
             exit(if channel.wait().is_ok() { body(channel) } else { 1 })
         }
         ForkResult::Parent { child } => child,
     };
-    drop(theirs);
-    let channel = Channel(ours);
+    drop(child_end);
+    let channel = Channel(parent_end);
     let attach = || crate::cgroup::running::attach(plan, pid.as_raw());
     let released = namespace
         .reset()
@@ -78,11 +79,11 @@ pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, St
 /// Close-on-exec is not enough for directories of the host: the kernel resolves the working directory, the command and its
 /// interpreter earlier, and an image can make those paths start with `/proc/self/fd`. The caller must be a child of [`spawn`],
 /// which exits without dropping the owners of the closed descriptors.
-pub fn close_descriptors_except(kept: &[RawFd]) {
-    let mut kept = kept.to_vec();
-    kept.sort_unstable();
+pub fn close_descriptors_except(keep: &[RawFd]) {
+    let mut keep = keep.to_vec();
+    keep.sort_unstable();
     let mut first = FIRST_EXTRA_DESCRIPTOR;
-    for next in kept.into_iter().chain([RawFd::MAX]) {
+    for next in keep.into_iter().chain([RawFd::MAX]) {
         if first < next {
             // SAFETY: the caller neither uses nor drops the closed descriptors.
             unsafe { libc::syscall(libc::SYS_close_range, first, next - 1, 0_u32) };

@@ -11,7 +11,7 @@
 //! - [`place`]: path resolution, and the rules for mount targets.
 
 pub mod dev;
-mod place;
+mod paths;
 mod requested;
 mod system;
 
@@ -21,10 +21,10 @@ use std::path::Path;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use pathrs::Root;
 
-pub use self::place::landing;
+pub use self::paths::resolve_path;
 pub use self::requested::Sources;
 use crate::plan::Plan;
-use crate::shim::tree::{self, set_read_only};
+use crate::shim::open_tree::{self, set_read_only};
 
 /// A container's filesystem under construction.
 pub struct Filesystem<'a> {
@@ -39,7 +39,7 @@ impl<'a> Filesystem<'a> {
     /// namespaces, because the kernel binds these filesystems to the namespaces of the process that mounts them.
     pub fn new(plan: &'a Plan, root: &Path) -> Result<Self, String> {
         let root = Root::open(root).map_err(|e| format!("open root: {e}"))?;
-        place::check_image(&root)?;
+        paths::check_image(&root)?;
         system::mount_proc(&root)?;
         dev::create(plan, &root)?;
         let cgroup_tmpfs = system::mount_sys(plan, &root)?;
@@ -58,7 +58,8 @@ impl<'a> Filesystem<'a> {
     /// Creates the mounts that the plan requests.
     pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), String> {
         let set_propagation = |kind| {
-            tree::change(&self.root, kind).map_err(|e| format!("set the root's propagation: {e}"))
+            open_tree::set_flags(&self.root, kind)
+                .map_err(|e| format!("set the root's propagation: {e}"))
         };
         // A recursive bind mount of a host directory above the root must not copy the root, whose /proc is not masked yet.
         set_propagation(MsFlags::MS_UNBINDABLE)?;
@@ -69,14 +70,14 @@ impl<'a> Filesystem<'a> {
     /// Creates the working directory if it is missing, and returns its path without symlinks.
     pub fn create_workdir(&self) -> Result<String, String> {
         let workdir = &self.plan.workdir;
-        let path = place::landing(&self.root, Path::new(workdir))?;
+        let path = paths::resolve_path(&self.root, Path::new(workdir))?;
         if path.starts_with("/proc") && path != Path::new("/proc") {
             return Err(format!("working directory {workdir} must not be inside /proc"));
         }
         match self.root.resolve(&path) {
-            Ok(found) if place::is_directory(&found) => {}
+            Ok(fd) if paths::is_directory(&fd) => {}
             Ok(_) => return Err(format!("working directory {workdir} is not a directory")),
-            Err(_) => place::create(&self.root, &path, true)
+            Err(_) => paths::create(&self.root, &path, true)
                 .map(drop)
                 .map_err(|e| format!("cannot create working directory {workdir}: {e}"))?,
         }

@@ -14,10 +14,10 @@ pub struct ChildPidNamespace(File);
 impl ChildPidNamespace {
     /// Selects the PID namespace of the children of this process.
     pub fn set(sharing: &Sharing) -> Result<Self, String> {
-        let own =
+        let original =
             File::open("/proc/self/ns/pid").map_err(|e| format!("open PID namespace: {e}"))?;
         switch("pid", CloneFlags::CLONE_NEWPID, sharing)?;
-        Ok(Self(own))
+        Ok(Self(original))
     }
 
     /// Creates later children, such as hooks, in the original namespace again.
@@ -27,7 +27,7 @@ impl ChildPidNamespace {
 }
 
 /// Returns the namespaces other than the PID namespace, with their names in the OCI runtime specification.
-pub fn of(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
+pub fn list(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
     let network = match &plan.network {
         NetworkMode::None => Sharing::Private,
         NetworkMode::Namespace(path) => Sharing::Other(path.clone()),
@@ -45,7 +45,7 @@ pub fn of(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
 /// Moves this process into the namespaces returned by [`of`]. It must already be in the container's cgroup, which becomes the
 /// root of a new cgroup namespace.
 pub fn enter(plan: &Plan) -> Result<(), String> {
-    of(plan).iter().try_for_each(|(name, flag, sharing)| switch(name, *flag, sharing))
+    list(plan).iter().try_for_each(|(name, flag, sharing)| switch(name, *flag, sharing))
 }
 
 /// Sets the host name and domain name, unless the UTS namespace is shared.

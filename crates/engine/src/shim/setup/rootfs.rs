@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount as sys_mount};
 
 use crate::plan::Plan;
-use crate::shim::tree::{Attributes, Tree};
+use crate::shim::open_tree::{Attributes, Tree};
 use crate::shim::user_namespace::UserNamespace;
 
 /// Most bytes of mount options. The kernel takes one page, and needs a little of it.
-const MAX_OPTIONS: usize = 4000;
+const MAX_OPTIONS_LEN: usize = 4000;
 
 /// Mounts the layers and the writable folder at `run/rootfs`. The overlay is `volatile`, because what a container writes
 /// outside of volumes need not survive a crash of the node.
-pub fn mount(plan: &Plan, run: &Path, users: Option<&UserNamespace>) -> Result<PathBuf, String> {
+pub fn mount(plan: &Plan, run: &Path, userns: Option<&UserNamespace>) -> Result<PathBuf, String> {
     let target = run.join("rootfs");
     let (upper, work) = (plan.dir.join("upper"), plan.dir.join("work"));
     for dir in [&target, &upper, &work] {
@@ -29,25 +29,25 @@ pub fn mount(plan: &Plan, run: &Path, users: Option<&UserNamespace>) -> Result<P
     // A volatile overlay leaves this folder behind, and refuses to be mounted again while it exists.
     let _ = fs::remove_dir_all(work.join("work/incompat"));
     // The upper folder becomes the container's root folder, so it needs the mode and owner of the image's.
-    adopt_mode(plan, &upper);
+    copy_root_metadata(plan, &upper);
     let (mut parent, lowers) = lower_dirs(&plan.layers);
-    if let Some(users) = users {
-        parent = Some(map_layers(parent.as_deref(), run, users)?);
+    if let Some(userns) = userns {
+        parent = Some(map_layers(parent.as_deref(), run, userns)?);
     }
     let options = format!(
         "lowerdir={lowers},upperdir={},workdir={},volatile",
-        escaped(&upper)?,
-        escaped(&work)?
+        escape_path(&upper)?,
+        escape_path(&work)?
     );
-    if options.len() > MAX_OPTIONS {
+    if options.len() > MAX_OPTIONS_LEN {
         return Err(format!("image has too many layers to mount: {}", plan.layers.len()));
     }
-    let back = std::env::current_dir().map_err(|e| format!("current directory: {e}"))?;
+    let previous_dir = std::env::current_dir().map_err(|e| format!("current directory: {e}"))?;
     if let Some(parent) = parent {
         std::env::set_current_dir(&parent)
             .map_err(|e| format!("enter {}: {e}", parent.display()))?;
     }
-    let mounted = sys_mount(
+    let result = sys_mount(
         Some("overlay"),
         &target,
         Some("overlay"),
@@ -55,8 +55,8 @@ pub fn mount(plan: &Plan, run: &Path, users: Option<&UserNamespace>) -> Result<P
         MsFlags::MS_NODEV,
         Some(options.as_str()),
     );
-    std::env::set_current_dir(back).map_err(|e| format!("current directory: {e}"))?;
-    mounted.map_err(|e| format!("mount root file system: {e}"))?;
+    std::env::set_current_dir(previous_dir).map_err(|e| format!("current directory: {e}"))?;
+    result.map_err(|e| format!("mount root file system: {e}"))?;
     Ok(target)
 }
 
@@ -71,45 +71,49 @@ fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
         .iter()
         .rev()
         .filter_map(|layer| {
-            let short = parent.and_then(|parent| layer.strip_prefix(parent).ok());
-            escaped(short.unwrap_or(layer)).ok()
+            let relative = parent.and_then(|parent| layer.strip_prefix(parent).ok());
+            escape_path(relative.unwrap_or(layer)).ok()
         })
         .collect();
     (parent.map(Path::to_owned), names.join(":"))
 }
 
 /// Escapes the letters in a path that have a meaning in overlay's options.
-fn escaped(path: &Path) -> Result<String, String> {
+fn escape_path(path: &Path) -> Result<String, String> {
     let text = path.to_str().ok_or_else(|| format!("path is not UTF-8: {}", path.display()))?;
     let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if matches!(letter, ':' | ',' | '\\') {
+    for ch in text.chars() {
+        if matches!(ch, ':' | ',' | '\\') {
             out.push('\\');
         }
-        out.push(letter);
+        out.push(ch);
     }
     Ok(out)
 }
 
 /// Mounts the folder of all layers a second time, with the container's ids.
-fn map_layers(parent: Option<&Path>, run: &Path, users: &UserNamespace) -> Result<PathBuf, String> {
+fn map_layers(
+    parent: Option<&Path>,
+    run: &Path,
+    userns: &UserNamespace,
+) -> Result<PathBuf, String> {
     let parent = parent.ok_or("its layers have no folder in common")?;
-    let place = run.join("layers");
-    fs::create_dir_all(&place)
+    let target = run.join("layers");
+    fs::create_dir_all(&target)
         .and_then(|()| {
-            let users = users.mapping(parent);
+            let users = userns.mapping(parent);
             let mapped =
                 Attributes { private: true, user_namespace: users, ..Attributes::default() };
-            Tree::open(parent, false, mapped)?.attach(fs::File::open(&place)?.as_fd())
+            Tree::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
         })
         .map_err(|e| format!("map the ids of {}: {e}", parent.display()))?;
-    Ok(place)
+    Ok(target)
 }
 
-fn adopt_mode(plan: &Plan, upper: &Path) {
+fn copy_root_metadata(plan: &Plan, upper: &Path) {
     if let Some(Ok(meta)) = plan.layers.last().map(fs::metadata) {
         let _ = fs::set_permissions(upper, meta.permissions());
-        let (uid, gid) = (plan.on_host(meta.uid()), plan.on_host(meta.gid()));
+        let (uid, gid) = (plan.to_host_id(meta.uid()), plan.to_host_id(meta.gid()));
         let _ = std::os::unix::fs::chown(upper, Some(uid), Some(gid));
     }
 }
@@ -127,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_are_named_from_their_common_parent_topmost_first() {
+    fn lower_dirs_are_relative_and_topmost_first() {
         let layers = ["/data/layers/a/fs", "/data/layers/b/fs"].map(PathBuf::from);
         let (parent, names) = lower_dirs(&layers);
         assert_eq!(parent, Some(PathBuf::from("/data/layers")));
@@ -135,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_with_a_meaning_are_escaped() {
-        assert_eq!(escaped(Path::new("/a:b,c")).unwrap(), "/a\\:b\\,c");
+    fn escapes_special_characters() {
+        assert_eq!(escape_path(Path::new("/a:b,c")).unwrap(), "/a\\:b\\,c");
     }
 }

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount as sys_mount};
 use zeroize::Zeroizing;
 
-use crate::plan::{CALLED_OFF, FileHeader, Plan};
+use crate::plan::{CANCEL_MARKER, FileHeader, Plan};
 use crate::spec::SecretEnv;
 
 /// Most bytes in one file. The cluster's own limits are far below.
-const MAX_FILE: usize = 16 << 20;
+const MAX_FILE_SIZE: usize = 16 << 20;
 
 /// A file on the tmpfs.
 pub struct SecretFile {
@@ -35,7 +35,7 @@ pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
 /// Reads files until the input ends, which is also the sign that the container's surroundings are there. Without any, nothing is
 /// mounted.
 pub fn mount(plan: &Plan, run: &Path, mut input: impl BufRead) -> Result<Vec<SecretFile>, String> {
-    let mut placed = Vec::new();
+    let mut files = Vec::new();
     let dir = run.join("files");
     loop {
         let mut line = String::new();
@@ -43,29 +43,29 @@ pub fn mount(plan: &Plan, run: &Path, mut input: impl BufRead) -> Result<Vec<Sec
         if read == 0 {
             break;
         }
-        if line.as_bytes() == CALLED_OFF {
+        if line.as_bytes() == CANCEL_MARKER {
             return Err("called off".to_owned());
         }
         let mut header: FileHeader =
             serde_json::from_str(&line).map_err(|e| format!("read secrets: {e}"))?;
-        (header.uid, header.gid) = (plan.on_host(header.uid), plan.on_host(header.gid));
-        if header.len > MAX_FILE {
+        (header.uid, header.gid) = (plan.to_host_id(header.uid), plan.to_host_id(header.gid));
+        if header.len > MAX_FILE_SIZE {
             return Err(format!("file for {} is larger than 16 MiB", header.target.display()));
         }
-        if placed.is_empty() {
+        if files.is_empty() {
             mount_tmpfs(&dir)?;
         }
         let mut data = Zeroizing::new(vec![0; header.len]);
         input.read_exact(&mut data).map_err(|e| format!("read secrets: {e}"))?;
-        let path = dir.join(placed.len().to_string());
+        let path = dir.join(files.len().to_string());
         write(&path, &header, &data)
             .map_err(|e| format!("place file for {}: {e}", header.target.display()))?;
-        placed.push(SecretFile { target: header.target, source: path });
+        files.push(SecretFile { target: header.target, source: path });
     }
-    if !placed.is_empty() {
+    if !files.is_empty() {
         remount_read_only(&dir)?;
     }
-    Ok(placed)
+    Ok(files)
 }
 
 fn write(path: &Path, header: &FileHeader, data: &[u8]) -> std::io::Result<()> {

@@ -1,7 +1,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_ca::{Credentials, Root};
-use swarm_raft_store::{ArchiveCover, Store, write_archive};
+use swarm_raft_store::{ArchiveMeta, Store, write_archive};
 
 use super::*;
 use crate::clock::Clock;
@@ -41,7 +41,7 @@ async fn view() -> View {
         ..Default::default()
     };
     let secret = Secret { id: "s1".into(), spec: Some(spec), ..Secret::default() };
-    let made = store.transact(7_000_000_000, |tx| {
+    let result = store.transact(7_000_000_000, |tx| {
         tx.create(cluster.clone())?;
         tx.create(secret.clone())?;
         for id in ["m1", "m2", "m3"] {
@@ -49,19 +49,19 @@ async fn view() -> View {
         }
         tx.create(node("w1", NodeRole::Worker))
     });
-    made.await.map_err(|e: StoreError| e).unwrap();
+    result.await.map_err(|e: StoreError| e).unwrap();
     store.view()
 }
 
-async fn saved(dir: &Path) -> (std::path::PathBuf, RecoveryKey) {
+async fn save_snapshot(dir: &Path) -> (std::path::PathBuf, RecoveryKey) {
     let (file, key) = (dir.join("saved"), RecoveryKey::generate().unwrap());
     let mut bytes = Vec::new();
-    let cover = ArchiveCover { term: 4, saved_at_ns: 9, ..ArchiveCover::default() };
-    let emit = |piece: &[u8]| {
-        bytes.extend_from_slice(piece);
+    let metadata = ArchiveMeta { term: 4, saved_at_ns: 9, ..ArchiveMeta::default() };
+    let emit = |chunk: &[u8]| {
+        bytes.extend_from_slice(chunk);
         Ok(())
     };
-    write_archive(&view().await, &cover, key.bytes(), emit).unwrap();
+    write_archive(&view().await, &metadata, key.bytes(), emit).unwrap();
     std::fs::write(&file, bytes).unwrap();
     (file, key)
 }
@@ -71,7 +71,7 @@ fn new_manager(node_id: &str) -> NewManager {
 }
 
 /// The recovered state, as a manager started on it has it.
-async fn started(dir: &Path, identity: Identity) -> (Manager, View) {
+async fn start_manager(dir: &Path, identity: Identity) -> (Manager, View) {
     let config = ManagerConfig {
         credentials: Credentials::new(identity),
         state_dir: dir.to_owned(),
@@ -88,9 +88,9 @@ async fn started(dir: &Path, identity: Identity) -> (Manager, View) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_becomes_a_cluster_of_one_manager_on_a_new_node() {
+async fn restores_snapshot_on_new_node() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, key) = saved(dir.path()).await;
+    let (file, key) = save_snapshot(dir.path()).await;
     let recovered = RecoveredState::from_snapshot(&file, &key).unwrap();
     assert_eq!((recovered.index(), recovered.term, recovered.saved_at_ns), (1, 4, Some(9)));
     assert_eq!((recovered.cluster_id().as_str(), recovered.changed_at_ns()), ("c1", 7_000_000_000));
@@ -101,7 +101,7 @@ async fn a_snapshot_becomes_a_cluster_of_one_manager_on_a_new_node() {
     assert_eq!((identity.node_id.as_str(), identity.role), ("n9", NodeRole::Manager));
     assert!(identity.not_after > now());
 
-    let (manager, view) = started(&target, identity).await;
+    let (manager, view) = start_manager(&target, identity).await;
     let secret = view.get::<Secret>("s1").unwrap().spec.clone().unwrap();
     assert_eq!(secret.data, b"hidden");
     assert_eq!(view.get::<Node>("n9").unwrap().hostname(), "new");
@@ -115,19 +115,19 @@ async fn a_snapshot_becomes_a_cluster_of_one_manager_on_a_new_node() {
     assert!(!view.get::<Node>("w1").unwrap().was_manager);
     manager.shutdown().await;
     // What is left of that one can be recovered in its turn, long after its certificates are old.
-    let recovered = RecoveredState::from_folder(&target, &DATA_KEY.into()).unwrap();
+    let recovered = RecoveredState::from_dir(&target, &DATA_KEY.into()).unwrap();
     assert_eq!(recovered.node_id.as_deref(), Some("n9"));
-    let again = dir.path().join("again");
+    let second_target = dir.path().join("again");
     let later = now() + Duration::from_secs(400 * 24 * 3600);
     let identity =
-        restore(&recovered, &new_manager("n9"), &again, &DATA_KEY.into(), later).unwrap();
+        restore(&recovered, &new_manager("n9"), &second_target, &DATA_KEY.into(), later).unwrap();
     assert!(identity.not_after > later);
 }
 
 #[tokio::test]
-async fn a_damaged_or_foreign_snapshot_recovers_nothing() {
+async fn rejects_corrupt_snapshot_or_wrong_key() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, key) = saved(dir.path()).await;
+    let (file, key) = save_snapshot(dir.path()).await;
     let other = RecoveryKey::generate().unwrap();
     let error = RecoveredState::from_snapshot(&file, &other).unwrap_err().to_string();
     assert!(error.contains("made under the key"), "{error}");
@@ -137,23 +137,26 @@ async fn a_damaged_or_foreign_snapshot_recovers_nothing() {
     std::fs::write(&file, bytes).unwrap();
     let error = RecoveredState::from_snapshot(&file, &key).unwrap_err().to_string();
     assert!(error.contains("damaged"), "{error}");
-    let error =
-        RecoveredState::from_folder(&dir.path().join("none"), &DATA_KEY.into()).unwrap_err();
+    let error = RecoveredState::from_dir(&dir.path().join("none"), &DATA_KEY.into()).unwrap_err();
     assert!(error.to_string().contains("holds no manager's log"), "{error}");
 }
 
 #[tokio::test]
-async fn a_removed_node_is_no_heir() {
+async fn removed_node_cannot_become_manager() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, key) = saved(dir.path()).await;
+    let (file, key) = save_snapshot(dir.path()).await;
     let recovered = RecoveredState::from_snapshot(&file, &key).unwrap();
-    assert!(recovered.knows("m1") && !recovered.knows("gone") && !recovered.knows("other"));
-    let refused = restore(
+    assert!(
+        recovered.contains_node("m1")
+            && !recovered.contains_node("gone")
+            && !recovered.contains_node("other")
+    );
+    let result = restore(
         &recovered,
         &new_manager("gone"),
         &dir.path().join("new"),
         &DATA_KEY.into(),
         UNIX_EPOCH,
     );
-    assert!(refused.unwrap_err().to_string().contains("was removed"));
+    assert!(result.unwrap_err().to_string().contains("was removed"));
 }

@@ -13,9 +13,9 @@ use crate::error::ApiError;
 /// Shorter intervals would keep a large cluster busy with copies.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Each snapshot is as large as the whole state.
-const MAX_KEPT: u32 = 1000;
+const MAX_RETENTION: u32 = 1000;
 
-pub async fn unlock(
+pub async fn get_unlock_key(
     context: &ControlContext,
     _: GetUnlockKeyRequest,
 ) -> Result<GetUnlockKeyResponse, ApiError> {
@@ -25,15 +25,15 @@ pub async fn unlock(
     Ok(GetUnlockKeyResponse { unlock_key: key.map(|k| k.to_string()).unwrap_or_default() })
 }
 
-pub async fn recovery(
+pub async fn get_recovery_key(
     context: &ControlContext,
     _: GetRecoveryKeyRequest,
 ) -> Result<GetRecoveryKeyResponse, ApiError> {
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?;
     let key = cluster.keys.as_ref().and_then(|c| RecoveryKey::from_slice(&c.recovery_key));
-    let none = || ApiError::Internal("the cluster has no recovery key".into());
-    Ok(GetRecoveryKeyResponse { recovery_key: key.ok_or_else(none)?.to_string() })
+    let missing = || ApiError::Internal("the cluster has no recovery key".into());
+    Ok(GetRecoveryKeyResponse { recovery_key: key.ok_or_else(missing)?.to_string() })
 }
 
 /// Makes the keys that the new settings and the request ask for.
@@ -47,7 +47,7 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
     if !autolock {
         keys.unlock_key.clear();
     } else if keys.unlock_key.is_empty() || request.rotate_unlock_key {
-        keys.unlock_key = UnlockKey::generate().map_err(failed)?.bytes().to_vec();
+        keys.unlock_key = UnlockKey::generate().map_err(internal_error)?.bytes().to_vec();
         // An unlock key that somebody else knows may have opened the data keys too.
         new_data_keys = true;
     }
@@ -55,12 +55,12 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         keys.data_key_epoch += 1;
     }
     if request.rotate_recovery_key {
-        keys.recovery_key = RecoveryKey::generate().map_err(failed)?.bytes().to_vec();
+        keys.recovery_key = RecoveryKey::generate().map_err(internal_error)?.bytes().to_vec();
     }
     Ok(())
 }
 
-fn failed(error: CaError) -> ApiError {
+fn internal_error(error: CaError) -> ApiError {
     ApiError::Internal(error.to_string())
 }
 
@@ -75,9 +75,9 @@ pub fn check_auto_snapshots(spec: &ClusterSpec) -> Result<(), ApiError> {
             duration::format(interval)
         )));
     }
-    if !(1..=MAX_KEPT).contains(&settings.keep) {
+    if !(1..=MAX_RETENTION).contains(&settings.keep) {
         return Err(ApiError::Invalid(format!(
-            "the number of automatic snapshots kept must be between 1 and {MAX_KEPT}, not {}",
+            "the number of automatic snapshots kept must be between 1 and {MAX_RETENTION}, not {}",
             settings.keep
         )));
     }
@@ -98,55 +98,55 @@ mod tests {
     }
 
     #[test]
-    fn autolock_makes_a_key_which_stays_until_it_is_rotated_or_autolock_ends() {
-        let mut it = cluster(true);
-        rotate(&mut it, &UpdateClusterRequest::default()).unwrap();
-        let first = keys(&it);
+    fn unlock_key_persists_until_rotated_or_disabled() {
+        let mut state = cluster(true);
+        rotate(&mut state, &UpdateClusterRequest::default()).unwrap();
+        let first = keys(&state);
         assert_eq!(first.unlock_key.len(), 32);
-        rotate(&mut it, &UpdateClusterRequest::default()).unwrap();
-        assert_eq!(keys(&it), first);
+        rotate(&mut state, &UpdateClusterRequest::default()).unwrap();
+        assert_eq!(keys(&state), first);
         let request = UpdateClusterRequest { rotate_unlock_key: true, ..Default::default() };
-        rotate(&mut it, &request).unwrap();
-        let second = keys(&it);
+        rotate(&mut state, &request).unwrap();
+        let second = keys(&state);
         assert_ne!(second.unlock_key, first.unlock_key);
-        it.spec = Some(ClusterSpec::default());
-        rotate(&mut it, &UpdateClusterRequest::default()).unwrap();
-        assert!(keys(&it).unlock_key.is_empty());
-        let refused = rotate(&mut it, &request).unwrap_err().to_string();
-        assert_eq!(refused, "cannot rotate because autolock is not turned on");
+        state.spec = Some(ClusterSpec::default());
+        rotate(&mut state, &UpdateClusterRequest::default()).unwrap();
+        assert!(keys(&state).unlock_key.is_empty());
+        let error = rotate(&mut state, &request).unwrap_err().to_string();
+        assert_eq!(error, "cannot rotate because autolock is not turned on");
     }
 
     #[test]
-    fn the_recovery_key_changes_when_asked_and_by_nothing_else() {
-        let mut it = cluster(false);
+    fn recovery_key_rotates_only_on_request() {
+        let mut state = cluster(false);
         let request = UpdateClusterRequest { rotate_recovery_key: true, ..Default::default() };
-        rotate(&mut it, &request).unwrap();
-        let key = keys(&it).recovery_key;
+        rotate(&mut state, &request).unwrap();
+        let key = keys(&state).recovery_key;
         assert_eq!(key.len(), 32);
-        assert_eq!(keys(&it).data_key_epoch, 0);
+        assert_eq!(keys(&state).data_key_epoch, 0);
         let request = UpdateClusterRequest { rotate_data_key: true, ..Default::default() };
-        rotate(&mut it, &request).unwrap();
-        assert_eq!(keys(&it).recovery_key, key);
-        assert_eq!(keys(&it).data_key_epoch, 1);
+        rotate(&mut state, &request).unwrap();
+        assert_eq!(keys(&state).recovery_key, key);
+        assert_eq!(keys(&state).data_key_epoch, 1);
     }
 
     #[test]
-    fn data_keys_are_made_anew_when_autolock_begins_and_with_every_unlock_key() {
-        let mut it = cluster(true);
-        rotate(&mut it, &UpdateClusterRequest::default()).unwrap();
-        assert_eq!(keys(&it).data_key_epoch, 1);
-        rotate(&mut it, &UpdateClusterRequest::default()).unwrap();
-        assert_eq!(keys(&it).data_key_epoch, 1);
+    fn data_keys_rotate_with_unlock_key() {
+        let mut state = cluster(true);
+        rotate(&mut state, &UpdateClusterRequest::default()).unwrap();
+        assert_eq!(keys(&state).data_key_epoch, 1);
+        rotate(&mut state, &UpdateClusterRequest::default()).unwrap();
+        assert_eq!(keys(&state).data_key_epoch, 1);
         let request = UpdateClusterRequest { rotate_unlock_key: true, ..Default::default() };
-        rotate(&mut it, &request).unwrap();
-        assert_eq!(keys(&it).data_key_epoch, 2);
-        it.spec = Some(ClusterSpec::default());
-        rotate(&mut it, &UpdateClusterRequest::default()).unwrap();
-        assert_eq!(keys(&it).data_key_epoch, 2);
+        rotate(&mut state, &request).unwrap();
+        assert_eq!(keys(&state).data_key_epoch, 2);
+        state.spec = Some(ClusterSpec::default());
+        rotate(&mut state, &UpdateClusterRequest::default()).unwrap();
+        assert_eq!(keys(&state).data_key_epoch, 2);
     }
 
     #[test]
-    fn settings_of_automatic_snapshots_are_held_to_their_ranges() {
+    fn validates_auto_snapshot_settings() {
         let spec = |millis, keep| ClusterSpec {
             auto_snapshots: Some(AutoSnapshots {
                 interval: Some(time::to_proto(Duration::from_millis(millis))),
@@ -156,8 +156,8 @@ mod tests {
         };
         assert!(check_auto_snapshots(&spec(0, 1)).is_ok());
         assert!(check_auto_snapshots(&spec(1000, 1000)).is_ok());
-        let low = check_auto_snapshots(&spec(10, 1)).unwrap_err().to_string();
-        assert!(low.contains("at least 1s or 0"), "{low}");
+        let error = check_auto_snapshots(&spec(10, 1)).unwrap_err().to_string();
+        assert!(error.contains("at least 1s or 0"), "{error}");
         assert!(check_auto_snapshots(&spec(0, 0)).is_err());
         assert!(check_auto_snapshots(&spec(0, 1001)).is_err());
     }

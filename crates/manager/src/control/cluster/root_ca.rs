@@ -14,21 +14,21 @@ pub async fn rotate(
     request: RotateRootCaRequest,
 ) -> Result<RotateRootCaResponse, ApiError> {
     let now = context.clock.now();
-    let given = match (request.certificate_pem.as_str(), request.key_pem.as_str()) {
+    let provided = match (request.certificate_pem.as_str(), request.key_pem.as_str()) {
         ("", "") => None,
         (_, "") => return Err(ApiError::Invalid("a CA certificate needs its CA key".into())),
         ("", _) => return Err(ApiError::Invalid("a CA key needs its CA certificate".into())),
-        (certificate, key) => Some(Root::adopt(certificate, key, now).map_err(invalid)?),
+        (certificate, key) => Some(Root::import(certificate, key, now).map_err(invalid)?),
     };
     let cluster = context
-        .change::<Cluster>(NAME, |tx| {
+        .update_object::<Cluster>(NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
             let id = cluster.id.clone();
-            let new = match &given {
+            let new = match &provided {
                 Some(root) => root.clone(),
                 None => Root::generate(&id, now).map_err(internal)?,
             };
-            root_rotation::begin(&mut cluster, &new, now)?;
+            root_rotation::start(&mut cluster, &new, now)?;
             context.expect_version(tx.view(), &mut cluster, request.version);
             tx.update(cluster)?;
             Ok(id)

@@ -8,27 +8,32 @@ use swarm_raft_store::{Store, View};
 use super::ControlContext;
 
 /// An object that users update.
-pub trait Wanted: Stored {
+pub trait Updatable: Stored {
     /// Whether the same is wanted of both.
-    fn is_wanted_alike(&self, other: &Self) -> bool;
+    fn has_same_spec(&self, other: &Self) -> bool;
 }
 
-macro_rules! wanted {
+macro_rules! impl_updatable {
     ($($kind:ident),*) => {
-        $(impl Wanted for $kind {
-            fn is_wanted_alike(&self, other: &Self) -> bool {
+        $(impl Updatable for $kind {
+            fn has_same_spec(&self, other: &Self) -> bool {
                 self.spec == other.spec
             }
         })*
     };
 }
 
-wanted!(Cluster, Config, Network, Node, Secret, Service);
+impl_updatable!(Cluster, Config, Network, Node, Secret, Service);
 
 impl ControlContext {
     /// Makes the write of `object` fail if what is wanted of it has changed since `version`, which the client saw. `view` is
     /// that of the transaction that writes it.
-    pub fn expect_version<T: Wanted>(&self, view: &View, object: &mut T, version: Option<Version>) {
+    pub fn expect_version<T: Updatable>(
+        &self,
+        view: &View,
+        object: &mut T,
+        version: Option<Version>,
+    ) {
         let Some(version) = version else { return };
         let stored = view.get::<T>(object.id());
         if stored.is_some_and(|stored| is_current(&self.store, stored, version.index)) {
@@ -41,24 +46,25 @@ impl ControlContext {
 }
 
 /// False also if too much has been written since to tell.
-fn is_current<T: Wanted>(store: &Store, stored: &T, seen: u64) -> bool {
-    if seen == stored.version() {
+fn is_current<T: Updatable>(store: &Store, stored: &T, base_version: u64) -> bool {
+    if base_version == stored.version() {
         return true;
     }
     // A transaction sees also what is still on its way to the disks, and is in no commit yet.
     let committed = store.view();
-    let committed = committed.get::<T>(stored.id()).filter(|known| known.is_wanted_alike(stored));
+    let committed =
+        committed.get::<T>(stored.id()).filter(|existing| existing.has_same_spec(stored));
     let Some(committed) = committed else { return false };
-    if seen == committed.version() {
+    if base_version == committed.version() {
         return true;
     }
-    let Ok(mut later) = store.subscribe_after(seen) else { return false };
-    while let Ok(Some(commit)) = later.next_known() {
+    let Ok(mut commits) = store.subscribe_after(base_version) else { return false };
+    while let Ok(Some(commit)) = commits.try_next() {
         for change in &commit.changes {
             let new = change.object::<T>().filter(|new| new.id() == stored.id());
             let Some(new) = new else { continue };
             // The client cannot have seen what was not there.
-            if !change.old::<T>().is_some_and(|old| old.is_wanted_alike(new)) {
+            if !change.old::<T>().is_some_and(|old| old.has_same_spec(new)) {
                 return false;
             }
             if commit.version == committed.version() {

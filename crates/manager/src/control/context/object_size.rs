@@ -23,7 +23,7 @@ fn check_kind<T: Stored, S: Message>(
     spec: fn(&T) -> Option<&S>,
 ) -> Result<(), ApiError> {
     let size = |object: Option<&T>| object.and_then(spec).map_or(0, Message::encoded_len);
-    for (before, after) in tx.written::<T>() {
+    for (before, after) in tx.changes::<T>() {
         let bytes = size(after);
         if bytes > OBJECT_BYTES && bytes > size(before) {
             let (noun, name) = (T::NOUN, after.map_or("", T::name));

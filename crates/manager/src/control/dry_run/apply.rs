@@ -14,28 +14,28 @@ pub enum Affected {
 }
 
 /// What came of a change.
-pub struct Applied {
+pub struct ApplyResult {
     pub affected: Affected,
     /// Of several changes: ids of the services that were already as their updates ask for.
     pub unchanged_services: Vec<String>,
 }
 
-impl From<Affected> for Applied {
+impl From<Affected> for ApplyResult {
     fn from(affected: Affected) -> Self {
         Self { affected, unchanged_services: Vec::new() }
     }
 }
 
 /// The change of a request, which must have one.
-pub fn required(change: Option<Change>) -> Result<Change, ApiError> {
+pub fn require_change(change: Option<Change>) -> Result<Change, ApiError> {
     change.ok_or_else(|| ApiError::Invalid("no change is named".into()))
 }
 
 /// Makes the change in the cluster of `context`, which is a copy.
-pub async fn apply(context: &ControlContext, change: Change) -> Result<Applied, ApiError> {
+pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResult, ApiError> {
     match change {
-        Change::All(all) => {
-            let changes = all.changes.into_iter().map(|request| required(request.change));
+        Change::Batch(batch) => {
+            let changes = batch.changes.into_iter().map(|request| require_change(request.change));
             apply_all(context, changes.collect::<Result<_, _>>()?).await
         }
         Change::NodeDown(reference) => {
@@ -59,24 +59,28 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<Applied, 
 }
 
 /// Makes first what services use, then changes all services at once.
-async fn apply_all(context: &ControlContext, changes: Vec<Change>) -> Result<Applied, ApiError> {
+async fn apply_all(
+    context: &ControlContext,
+    changes: Vec<Change>,
+) -> Result<ApplyResult, ApiError> {
     service::batch::check_count(context.client.as_ref(), changes.len())?;
-    let mut services = ChangeServicesRequest::default();
+    let mut services = BatchUpdateServicesRequest::default();
     for change in changes {
         match change {
-            Change::CreateService(request) => services.created.push(request),
-            Change::UpdateService(request) => services.updated.push(request),
-            Change::RemoveService(request) => services.removed.push(request),
+            Change::CreateService(request) => services.creations.push(request),
+            Change::UpdateService(request) => services.updates.push(request),
+            Change::RemoveService(request) => services.removals.push(request),
             other => drop(apply_one(context, other).await?),
         }
     }
     let view = context.store.view();
-    let gone = services.removed.iter().map(|r| Ok(view.resolve::<Service>(&r.service)?.id.clone()));
-    let mut ids = gone.collect::<Result<Vec<_>, ApiError>>()?;
-    let unchanged_services = service::unchanged(context, &view, &services.updated)?;
-    let changed = service::change(context, services).await?.services;
+    let removed_ids =
+        services.removals.iter().map(|r| Ok(view.resolve::<Service>(&r.service)?.id.clone()));
+    let mut ids = removed_ids.collect::<Result<Vec<_>, ApiError>>()?;
+    let unchanged_services = service::unchanged(context, &view, &services.updates)?;
+    let changed = service::batch_update(context, services).await?.services;
     ids.extend(changed.into_iter().map(|service| service.id));
-    Ok(Applied { affected: Affected::Services(ids), unchanged_services })
+    Ok(ApplyResult { affected: Affected::Services(ids), unchanged_services })
 }
 
 /// Makes one change. Returns the service whose tasks it affects.
@@ -94,7 +98,7 @@ async fn apply_one(context: &ControlContext, change: Change) -> Result<Option<St
         Change::UpdateSecret(request) => secret::update(context, request).await.map(|_| None)?,
         Change::CreateConfig(request) => config::create(context, request).await.map(|_| None)?,
         Change::UpdateConfig(request) => config::update(context, request).await.map(|_| None)?,
-        Change::NodeDown(_) | Change::All(_) => {
+        Change::NodeDown(_) | Change::Batch(_) => {
             return Err(ApiError::Invalid("a lost node is looked at by itself".into()));
         }
     };

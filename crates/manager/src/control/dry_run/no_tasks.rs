@@ -7,16 +7,17 @@ use crate::reconcile;
 use crate::reconcile::cron::CronSchedule;
 
 pub fn reason(view: &View, service: &Service, now: i64) -> String {
-    let timetable = service.schedule().and_then(|schedule| CronSchedule::of(schedule).ok());
-    if let Some(timetable) = timetable
-        && let Some(next) = timetable.next_after(now)
+    let cron = service.schedule().and_then(|schedule| CronSchedule::parse(schedule).ok());
+    if let Some(cron) = cron
+        && let Some(next) = cron.next_after(now)
     {
-        return format!("it runs next at {}", timetable.words(next));
+        return format!("it runs next at {}", cron.format_time(next));
     }
-    let nobody = || !reconcile::explain(view, service, None, now).iter().any(|v| v.choice > 0);
+    let no_eligible_node =
+        || !reconcile::explain(view, service, None, now).iter().any(|v| v.rank > 0);
     if service.replicas() == Some(0) {
         "it is to have 0 replicas".into()
-    } else if service.is_global() && nobody() {
+    } else if service.is_global() && no_eligible_node() {
         "no node that takes tasks satisfies its constraints".into()
     } else {
         "none has been made yet".into()

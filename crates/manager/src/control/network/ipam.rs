@@ -7,94 +7,103 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use swarm_api::object::Stored;
-use swarm_api::subnet::{LONGEST_SIX, overlap};
+use swarm_api::subnet::{MAX_IPV6_PREFIX_LEN, overlap};
 use swarm_api::{Driver, IpamConfig, Network, NetworkSpec, Node, Service, name};
 use swarm_raft_store::View;
 
-use crate::control::users;
+use crate::control::in_use;
 use crate::error::ApiError;
 use crate::reconcile::host_routes;
 
 /// Maximum number of subnets in a spec. They are compared pairwise.
 const MAX_SUBNETS: usize = 256;
 /// The smallest subnet has room for a gateway, a service, a node and three tasks.
-const LONGEST: u8 = 29;
+const MAX_PREFIX_LEN: u8 = 29;
 
 /// The ingress network identifies nodes by 16 bits of their addresses.
-const WIDEST_INGRESS: u8 = 16;
+const MIN_INGRESS_PREFIX_LEN: u8 = 16;
 /// Two of these 65,536 numbers are reserved.
-const INGRESS_MAX: u64 = (1 << 16) - 2;
+const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 
 /// Refuses subnets that cannot be right, naming the value.
 pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
-    let bad = |text: String| ApiError::Invalid(format!("network {name}: {text}"));
+    let invalid = |message: String| ApiError::Invalid(format!("network {name}: {message}"));
     if spec.ipam.len() > MAX_SUBNETS {
         let count = spec.ipam.len();
-        return Err(bad(format!("{count} subnets are more than the {MAX_SUBNETS} allowed")));
+        return Err(invalid(format!("{count} subnets are more than the {MAX_SUBNETS} allowed")));
     }
-    let mut fours: Vec<Ipv4Net> = Vec::new();
-    let mut sixes = 0;
+    let mut ipv4_subnets: Vec<Ipv4Net> = Vec::new();
+    let mut ipv6_count = 0;
     for config in &spec.ipam {
         if config.subnet.is_empty() {
-            return Err(bad("every ip-range or gateway must have a corresponding subnet".into()));
+            return Err(invalid(
+                "every ip-range or gateway must have a corresponding subnet".into(),
+            ));
         }
         match config.subnet.parse::<IpNet>() {
             Ok(IpNet::V4(subnet)) => {
-                four(config, subnet, fours.first()).map_err(bad)?;
-                if fours.iter().any(|other| overlap(other, &subnet)) {
-                    let text = "multiple overlapping subnet configuration is not supported";
-                    return Err(bad(text.into()));
+                check_ipv4(config, subnet, ipv4_subnets.first()).map_err(invalid)?;
+                if ipv4_subnets.iter().any(|other| overlap(other, &subnet)) {
+                    let message = "multiple overlapping subnet configuration is not supported";
+                    return Err(invalid(message.into()));
                 }
-                fours.push(subnet);
+                ipv4_subnets.push(subnet);
             }
             Ok(IpNet::V6(subnet)) if spec.ipv6 => {
-                six(config, subnet).map_err(bad)?;
-                sixes += 1;
+                check_ipv6(config, subnet).map_err(invalid)?;
+                ipv6_count += 1;
             }
             Ok(IpNet::V6(subnet)) => {
-                return Err(bad(format!("subnet {subnet} needs IPv6: make it with --ipv6")));
+                return Err(invalid(format!("subnet {subnet} needs IPv6: make it with --ipv6")));
             }
-            Err(_) => return Err(bad(format!("subnet {} is not valid", config.subnet))),
+            Err(_) => return Err(invalid(format!("subnet {} is not valid", config.subnet))),
         }
     }
-    let wide = fours.iter().find(|net| spec.ingress && net.prefix_len() < WIDEST_INGRESS);
-    if let Some(net) = wide {
-        return Err(bad(format!("subnet {net} is too large, /{WIDEST_INGRESS} is the largest")));
+    let oversized =
+        ipv4_subnets.iter().find(|net| spec.ingress && net.prefix_len() < MIN_INGRESS_PREFIX_LEN);
+    if let Some(net) = oversized {
+        return Err(invalid(format!(
+            "subnet {net} is too large, /{MIN_INGRESS_PREFIX_LEN} is the largest"
+        )));
     }
-    let sizes = fours.iter().map(|net| 1_u64 << (32 - net.prefix_len()));
-    if spec.ingress && fours.len() > 1 && sizes.sum::<u64>() > INGRESS_MAX {
-        let text = format!("its subnets have more than {INGRESS_MAX} addresses together");
-        return Err(bad(text));
+    let sizes = ipv4_subnets.iter().map(|net| 1_u64 << (32 - net.prefix_len()));
+    if spec.ingress && ipv4_subnets.len() > 1 && sizes.sum::<u64>() > MAX_INGRESS_ADDRESSES {
+        let message =
+            format!("its subnets have more than {MAX_INGRESS_ADDRESSES} addresses together");
+        return Err(invalid(message));
     }
-    match sixes {
+    match ipv6_count {
         0 | 1 => Ok(()),
-        n => Err(bad(format!("only one IPv6 subnet is supported, {n} are given"))),
+        n => Err(invalid(format!("only one IPv6 subnet is supported, {n} are given"))),
     }
 }
 
-fn four(config: &IpamConfig, subnet: Ipv4Net, first: Option<&Ipv4Net>) -> Result<(), String> {
-    if subnet.prefix_len() > LONGEST {
-        return Err(format!("subnet {subnet} is too small, /{LONGEST} is the smallest"));
+fn check_ipv4(config: &IpamConfig, subnet: Ipv4Net, first: Option<&Ipv4Net>) -> Result<(), String> {
+    if subnet.prefix_len() > MAX_PREFIX_LEN {
+        return Err(format!("subnet {subnet} is too small, /{MAX_PREFIX_LEN} is the smallest"));
     }
     if subnet.addr() != subnet.network() {
         return Err(format!("{subnet} has host bits set, did you mean {}", subnet.trunc()));
     }
-    let inside = |text: &str| text.parse::<Ipv4Addr>().is_ok_and(|a| subnet.contains(&a));
-    member("gateway", &config.gateway, subnet.into(), inside)?;
+    let in_subnet = |value: &str| value.parse::<Ipv4Addr>().is_ok_and(|a| subnet.contains(&a));
+    check_in_subnet("gateway", &config.gateway, subnet.into(), in_subnet)?;
     if let Some(first) = first.filter(|_| !config.gateway.is_empty()) {
         let gateway = &config.gateway;
         return Err(format!("gateway {gateway}: the network's one gateway is in subnet {first}"));
     }
-    member("ip-range", &config.ip_range, subnet.into(), |text| {
-        text.parse::<Ipv4Net>().is_ok_and(|range| subnet.contains(&range))
+    check_in_subnet("ip-range", &config.ip_range, subnet.into(), |value| {
+        value.parse::<Ipv4Net>().is_ok_and(|range| subnet.contains(&range))
     })?;
-    config.reserved.values().try_for_each(|a| member("aux-address", a, subnet.into(), inside))
+    config
+        .reserved
+        .values()
+        .try_for_each(|a| check_in_subnet("aux-address", a, subnet.into(), in_subnet))
 }
 
-fn six(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), String> {
-    if subnet.prefix_len() > LONGEST_SIX {
+fn check_ipv6(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), String> {
+    if subnet.prefix_len() > MAX_IPV6_PREFIX_LEN {
         return Err(format!(
-            "subnet {subnet} is too small, /{LONGEST_SIX} is the smallest: an IPv6 address \
+            "subnet {subnet} is too small, /{MAX_IPV6_PREFIX_LEN} is the smallest: an IPv6 address \
              carries the IPv4 one"
         ));
     }
@@ -105,83 +114,93 @@ fn six(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), String> {
         let range = &config.ip_range;
         return Err(format!("ip-range {range}: IPv6 addresses follow the IPv4 ones"));
     }
-    let inside = |text: &str| text.parse::<Ipv6Addr>().is_ok_and(|a| subnet.contains(&a));
-    member("gateway", &config.gateway, subnet.into(), inside)?;
-    config.reserved.values().try_for_each(|a| member("aux-address", a, subnet.into(), inside))
+    let in_subnet = |value: &str| value.parse::<Ipv6Addr>().is_ok_and(|a| subnet.contains(&a));
+    check_in_subnet("gateway", &config.gateway, subnet.into(), in_subnet)?;
+    config
+        .reserved
+        .values()
+        .try_for_each(|a| check_in_subnet("aux-address", a, subnet.into(), in_subnet))
 }
 
-fn member(
-    what: &str,
-    text: &str,
+fn check_in_subnet(
+    field: &str,
+    value: &str,
     subnet: IpNet,
-    inside: impl Fn(&str) -> bool,
+    in_subnet: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
-    if text.is_empty() || inside(text) {
+    if value.is_empty() || in_subnet(value) {
         Ok(())
     } else {
-        Err(format!("{what} {text} is not valid or not in {subnet}"))
+        Err(format!("{field} {value} is not valid or not in {subnet}"))
     }
 }
 
 /// Refuses an update after which an address of the network would lie outside of it.
-pub fn refuse_shrinking(network: &Network, wanted: &NetworkSpec) -> Result<(), ApiError> {
+pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<(), ApiError> {
     let name = network.name();
-    let bad = |text: String| Err(ApiError::Invalid(format!("network {name}: {text}")));
-    let asked = Network { spec: Some(wanted.clone()), ..Network::default() }.asked_subnets();
-    if asked.is_empty() && network.asked_subnets().is_empty() {
+    let invalid = |message: String| Err(ApiError::Invalid(format!("network {name}: {message}")));
+    let requested =
+        Network { spec: Some(new_spec.clone()), ..Network::default() }.configured_subnets();
+    if requested.is_empty() && network.configured_subnets().is_empty() {
         return Ok(());
     }
-    for had in network.subnets() {
-        if !asked.iter().any(|subnet| subnet.contains(&had)) {
-            return bad(format!("subnet {had} can only grow, and stays: its addresses are in use"));
+    for current in network.subnets() {
+        if !requested.iter().any(|subnet| subnet.contains(&current)) {
+            return invalid(format!(
+                "subnet {current} can only grow, and stays: its addresses are in use"
+            ));
         }
     }
-    let kept = network.gateway.parse::<Ipv4Addr>();
-    let first = asked.first();
-    if let (Ok(gateway), Some(first)) = (kept, first)
+    let current_gateway = network.gateway.parse::<Ipv4Addr>();
+    let first = requested.first();
+    if let (Ok(gateway), Some(first)) = (current_gateway, first)
         && !first.contains(&gateway)
     {
-        return bad(format!("its gateway {gateway} must be in the first subnet, {first} is named"));
+        return invalid(format!(
+            "its gateway {gateway} must be in the first subnet, {first} is named"
+        ));
     }
-    let gateways = wanted.ipam.iter().filter_map(|c| c.gateway.parse::<IpAddr>().ok());
-    let had = [&network.gateway, &network.gateway6];
+    let gateways = new_spec.ipam.iter().filter_map(|c| c.gateway.parse::<IpAddr>().ok());
+    let current = [&network.gateway, &network.gateway6];
     for gateway in gateways {
-        if had.iter().all(|had| had.parse() != Ok(gateway)) {
-            return bad(format!("gateway {gateway} cannot take the place of {}", had[0]));
+        if current.iter().all(|current| current.parse() != Ok(gateway)) {
+            return invalid(format!("gateway {gateway} cannot take the place of {}", current[0]));
         }
     }
-    let six = |spec: &NetworkSpec| spec.ipam.iter().find_map(|c| c.subnet.parse::<Ipv6Net>().ok());
-    if six(wanted).is_none_or(|six| network.six() == Some(six)) {
+    let ipv6_subnet =
+        |spec: &NetworkSpec| spec.ipam.iter().find_map(|c| c.subnet.parse::<Ipv6Net>().ok());
+    if ipv6_subnet(new_spec).is_none_or(|subnet| network.ipv6_subnet() == Some(subnet)) {
         Ok(())
     } else {
-        bad("its IPv6 subnet cannot be changed".into())
+        invalid("its IPv6 subnet cannot be changed".into())
     }
 }
 
 /// The first of `others` whose subnets overlap with those of `network`, with both subnets.
-pub fn overlapping<'a>(
+pub fn find_overlap<'a>(
     network: &Network,
-    others: impl Iterator<Item = &'a Network>,
+    candidates: impl Iterator<Item = &'a Network>,
 ) -> Option<(&'a Network, IpNet, IpNet)> {
-    let (ours, six) = (network.claimed_subnets(), network.six());
-    others.filter(|other| other.id != network.id).find_map(|other| {
-        let theirs = other.claimed_subnets();
-        let pairs = ours.iter().flat_map(|a| theirs.iter().map(move |b| (*a, *b)));
-        let four = pairs.into_iter().find(|(a, b)| overlap(a, b));
-        let both = six.zip(other.six()).filter(|(a, b)| a.contains(b) || b.contains(a));
-        let four = four.map(|(a, b)| (IpNet::from(a), IpNet::from(b)));
-        let (a, b) = four.or_else(|| both.map(|(a, b)| (a.into(), b.into())))?;
+    let (subnets, ipv6) = (network.claimed_subnets(), network.ipv6_subnet());
+    candidates.filter(|other| other.id != network.id).find_map(|other| {
+        let other_subnets = other.claimed_subnets();
+        let pairs = subnets.iter().flat_map(|a| other_subnets.iter().map(move |b| (*a, *b)));
+        let ipv4_overlap = pairs.into_iter().find(|(a, b)| overlap(a, b));
+        let ipv6_overlap =
+            ipv6.zip(other.ipv6_subnet()).filter(|(a, b)| a.contains(b) || b.contains(a));
+        let ipv4_overlap = ipv4_overlap.map(|(a, b)| (IpNet::from(a), IpNet::from(b)));
+        let (a, b) = ipv4_overlap.or_else(|| ipv6_overlap.map(|(a, b)| (a.into(), b.into())))?;
         Some((other, a, b))
     })
 }
 
 /// No subnet may overlap with the ingress network's: any service may be attached to it later.
-pub fn refuse_overlaps(view: &View, network: &Network) -> Result<(), ApiError> {
-    let others = view.all::<Network>().filter(|o| o.is_ingress() || network.is_ingress());
-    match overlapping(network, others) {
+pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
+    let candidates = view.all::<Network>().filter(|o| o.is_ingress() || network.is_ingress());
+    match find_overlap(network, candidates) {
         None => Ok(()),
-        Some((other, ours, theirs)) => Err(ApiError::Conflict(format!(
-            "subnet {ours} of network {} overlaps with subnet {theirs} of network {}",
+        Some((other, subnet, other_subnet)) => Err(ApiError::Conflict(format!(
+            "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}",
             network.name(),
             other.name()
         ))),
@@ -189,11 +208,13 @@ pub fn refuse_overlaps(view: &View, network: &Network) -> Result<(), ApiError> {
 }
 
 /// Refuses subnets that overlap with another network of a service or task that is attached to this one.
-pub fn refuse_shared_overlaps(view: &View, network: &Network) -> Result<(), ApiError> {
+pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
     for service in view.services_using_network(&network.id) {
-        if let Some((other, ours, theirs)) = overlapping(network, networks_of(view, service)) {
+        if let Some((other, subnet, other_subnet)) =
+            find_overlap(network, networks_of(view, service))
+        {
             return Err(ApiError::Conflict(format!(
-                "subnet {ours} of network {} overlaps with subnet {theirs} of network {}, and \
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, and \
                  service {} is on both",
                 network.name(),
                 other.name(),
@@ -201,11 +222,11 @@ pub fn refuse_shared_overlaps(view: &View, network: &Network) -> Result<(), ApiE
             )));
         }
     }
-    for task in users::connected_tasks(view, &network.id) {
+    for task in in_use::connected_tasks(view, &network.id) {
         let networks = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
-        if let Some((other, ours, theirs)) = overlapping(network, networks) {
+        if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
-                "subnet {ours} of network {} overlaps with subnet {theirs} of network {}, and task \
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, and task \
                  {} is connected to both",
                 network.name(),
                 other.name(),
@@ -213,16 +234,19 @@ pub fn refuse_shared_overlaps(view: &View, network: &Network) -> Result<(), ApiE
             )));
         }
     }
-    for (node, guest) in users::guests(view, &network.id) {
-        let theirs = node.guests.iter().filter(|other| other.container_id == guest.container_id);
-        let networks = theirs.filter_map(|other| view.get::<Network>(&other.network_id));
-        if let Some((other, ours, theirs)) = overlapping(network, networks) {
+    for (node, attachment) in in_use::attached_containers(view, &network.id) {
+        let attachments = node
+            .container_attachments
+            .iter()
+            .filter(|other| other.container_id == attachment.container_id);
+        let networks = attachments.filter_map(|other| view.get::<Network>(&other.network_id));
+        if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
-                "subnet {ours} of network {} overlaps with subnet {theirs} of network {}, and \
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, and \
                  container {} on node {} is in both",
                 network.name(),
                 other.name(),
-                guest.name,
+                attachment.name,
                 node.hostname()
             )));
         }
@@ -231,39 +255,41 @@ pub fn refuse_shared_overlaps(view: &View, network: &Network) -> Result<(), ApiE
 }
 
 fn networks_of<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Network> {
-    let named = service.networks().iter().map(|n| n.target.as_str());
-    named.filter(|id| !name::is_node_network(id)).filter_map(|id| view.get::<Network>(id))
+    let targets = service.networks().iter().map(|n| n.target.as_str());
+    targets.filter(|id| !name::is_node_network(id)).filter_map(|id| view.get::<Network>(id))
 }
 
 /// Warns of networks that no service can combine with this one, and of hosts that its containers cannot reach.
 pub fn warnings(view: &View, network: &Network) -> Vec<String> {
-    let met = view.all::<Network>().filter_map(|o| overlapping(network, std::iter::once(o)));
-    let met = met.map(|(other, ours, theirs)| {
+    let overlaps = view.all::<Network>().filter_map(|o| find_overlap(network, std::iter::once(o)));
+    let overlaps = overlaps.map(|(other, subnet, other_subnet)| {
         format!(
-            "subnet {ours} overlaps with subnet {theirs} of network {}: no service can be on both",
+            "subnet {subnet} overlaps with subnet {other_subnet} of network {}: no service can be on both",
             other.name()
         )
     });
-    met.chain(hidden(view, network)).collect()
+    overlaps.chain(host_route_warnings(view, network)).collect()
 }
 
 /// Warns of host routes that lead to addresses of the new network. A macvlan network has the hosts' own addresses on
 /// purpose.
-fn hidden(view: &View, network: &Network) -> Vec<String> {
+fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
     if network.driver() == Driver::Macvlan {
         return Vec::new();
     }
     let mut warnings = Vec::new();
-    for subnet in network.asked_subnets() {
-        let meets = |node: &Node| host_routes(node).find(|route| overlap(route, &subnet));
-        let mut met = view.all::<Node>().filter_map(|node| Some((node, meets(node)?)));
-        let Some((node, route)) = met.next() else { continue };
-        let others = match met.count() {
+    for subnet in network.configured_subnets() {
+        let overlapping_route =
+            |node: &Node| host_routes(node).find(|route| overlap(route, &subnet));
+        let mut overlaps =
+            view.all::<Node>().filter_map(|node| Some((node, overlapping_route(node)?)));
+        let Some((node, route)) = overlaps.next() else { continue };
+        let suffix = match overlaps.count() {
             0 => String::new(),
             more => format!(" (and {more} more)"),
         };
         warnings.push(format!(
-            "subnet {subnet} overlaps with {route}, which node {}{others} reaches by a route of \
+            "subnet {subnet} overlaps with {route}, which node {}{suffix} reaches by a route of \
              its own: containers of network {} cannot reach what is there",
             node.hostname(),
             network.name()

@@ -116,7 +116,7 @@ fn exported_names(service: &Service) -> BTreeSet<String> {
 /// has it through its stack's prefix. It does not matter which service was created first.
 pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
     let mut added: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
-    for (before, after) in tx.written::<Service>() {
+    for (before, after) in tx.changes::<Service>() {
         let Some(after) = after else { continue };
         let old = before.map(exported_names).unwrap_or_default();
         let names = exported_names(after).into_iter();
@@ -128,7 +128,7 @@ pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
         return Ok(());
     }
     let any_scoped = added.values().flatten().any(|service| service.dns_scope.is_some());
-    let owns = |service: &Service, name: &String| owned_names(service).any(|own| own == name);
+    let owns = |service: &Service, name: &String| owned_names(service).any(|owned| owned == name);
     for other in tx.view().all::<Service>().filter(|s| any_scoped || s.dns_scope.is_some()) {
         for name in exported_names(other) {
             let conflicts = |service: &&&Service| {
@@ -136,7 +136,7 @@ pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
                     && (owns(service, &name) || owns(other, &name))
             };
             if let Some(service) = added.get(&name).into_iter().flatten().find(conflicts) {
-                return Err(ApiError::Taken(format!(
+                return Err(ApiError::AlreadyExists(format!(
                     "service {}: the DNS name {name} is used by service {} of another stack",
                     service.name(),
                     other.name()

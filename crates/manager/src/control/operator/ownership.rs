@@ -38,7 +38,7 @@ struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn of<T: Stored>(object: &'a T) -> Self {
+    fn from_object<T: Stored>(object: &'a T) -> Self {
         Self { id: object.id(), stack: stack_of(object), noun: T::NOUN, name: object.name() }
     }
 
@@ -48,14 +48,14 @@ impl<'a> Member<'a> {
             let volume = |mount: &'a Mount| Self {
                 noun: "volume",
                 name: &mount.source,
-                ..Self::of(service)
+                ..Self::from_object(service)
             };
             let volumes: Vec<Self> = named_volumes(service).map(volume).collect();
-            std::iter::once(Self::of(service)).chain(volumes)
+            std::iter::once(Self::from_object(service)).chain(volumes)
         });
-        let networks = view.all::<Network>().map(Self::of);
-        let secrets = view.all::<Secret>().map(Self::of);
-        services.chain(networks).chain(secrets).chain(view.all::<Config>().map(Self::of))
+        let networks = view.all::<Network>().map(Self::from_object);
+        let secrets = view.all::<Secret>().map(Self::from_object);
+        services.chain(networks).chain(secrets).chain(view.all::<Config>().map(Self::from_object))
     }
 }
 
@@ -63,7 +63,7 @@ impl<'a> Member<'a> {
 pub struct Stacks<'a>(BTreeSet<&'a str>);
 
 impl<'a> Stacks<'a> {
-    pub fn of(view: &'a View) -> Self {
+    pub fn from_view(view: &'a View) -> Self {
         let mut stacks = assigned(view.cluster());
         let quotas = view.cluster().into_iter().flat_map(|cluster| cluster.stack_quotas.keys());
         stacks.extend(quotas.map(String::as_str));
@@ -91,7 +91,8 @@ impl<'a> Stacks<'a> {
                 return deny("the name is reserved for a system object, or matches an id".into());
             }
         } else {
-            name::service(stack).map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+            name::validate_service(stack)
+                .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
             if !name.starts_with(&format!("{stack}_")) {
                 return deny(format!("names in stack {stack} must start with {stack}_"));
             }
@@ -123,11 +124,11 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     if assigned_now.is_empty() {
         return Ok(());
     }
-    let cluster_before = tx.written::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
+    let cluster_before = tx.changes::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
     let assigned_before = assigned(cluster_before);
-    let objects = entering::<Service>(tx).chain(entering::<Network>(tx));
+    let objects = added_to_stack::<Service>(tx).chain(added_to_stack::<Network>(tx));
     let entered: BTreeMap<&str, &str> =
-        objects.chain(entering::<Secret>(tx)).chain(entering::<Config>(tx)).collect();
+        objects.chain(added_to_stack::<Secret>(tx)).chain(added_to_stack::<Config>(tx)).collect();
     let candidates: BTreeSet<&str> = entered.values().chain(&assigned_now).copied().collect();
     for stack in candidates.difference(&assigned_before).filter(|stack| stack.contains('_')) {
         let is_assigned = assigned_now.contains(stack);
@@ -152,8 +153,8 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
 }
 
 /// Returns the id and the stack of each object that a transaction has added to a stack.
-fn entering<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
-    tx.written::<T>().filter_map(|(before, after)| {
+fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
+    tx.changes::<T>().filter_map(|(before, after)| {
         let after = after.filter(|after| before.map(stack_of) != Some(stack_of(*after)))?;
         Some((after.id(), stack_of(after)))
     })

@@ -32,7 +32,7 @@ struct Quotas<'a> {
 }
 
 impl<'a> Quotas<'a> {
-    fn of(view: &'a View) -> Self {
+    fn from_view(view: &'a View) -> Self {
         let mut keys = assigned(view.cluster());
         let configured = view.cluster().into_iter().flat_map(|c| c.stack_quotas.keys());
         keys.extend(configured.map(String::as_str).chain([SHARED]));
@@ -63,7 +63,7 @@ impl<'a> Quotas<'a> {
     fn lingering(&self) -> Totals<'a> {
         let mut totals = Totals::new();
         for task in self.view.all::<Task>().filter(|task| is_lingering(self.view, task)) {
-            let key = self.key(stack::of(task.service_annotations.as_ref()));
+            let key = self.key(stack::namespace(task.service_annotations.as_ref()));
             totals.entry(key).or_default().add(of_task(task.spec.as_deref()));
         }
         totals
@@ -80,14 +80,14 @@ impl<'a> Quotas<'a> {
 
     /// Adds the usage of the written objects before and after the transaction.
     fn add_written<T: Metered>(&self, tx: &Transaction, (old, new): &mut (Totals<'a>, Totals<'a>)) {
-        self.add(old, tx.written::<T>().filter_map(|(before, _)| before));
-        self.add(new, tx.written::<T>().filter_map(|(_, after)| after));
+        self.add(old, tx.changes::<T>().filter_map(|(before, _)| before));
+        self.add(new, tx.changes::<T>().filter_map(|(_, after)| after));
     }
 }
 
 /// Rejects a transaction that raises a stack's usage above its quota.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
-    let quotas = Quotas::of(tx.view());
+    let quotas = Quotas::from_view(tx.view());
     check_subnets(&quotas, tx)?;
     let mut written = (Totals::new(), Totals::new());
     quotas.add_written::<Service>(tx, &mut written);
@@ -95,7 +95,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     quotas.add_written::<Secret>(tx, &mut written);
     quotas.add_written::<Config>(tx, &mut written);
     // Each replacement of tasks can add to those that are still stopping.
-    let replaces_tasks = tx.written::<Service>().any(|(before, after)| {
+    let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
         before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
     });
     let lingering = if replaces_tasks { quotas.lingering() } else { Totals::new() };
@@ -106,9 +106,9 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
             let limit = quotas.limit(key, resource);
             let unlimited = |usage: Usage| usage.unlimited_tasks.get(resource).unwrap_or(0);
             // The built-in default does not demand limits, so that ordinary stacks deploy.
-            let demands_limits =
+            let requires_limits =
                 quotas.configured(key).get(resource).is_some_and(|l| l != UNLIMITED);
-            if demands_limits && unlimited(after) > unlimited(before) {
+            if requires_limits && unlimited(after) > unlimited(before) {
                 return Err(missing_limit(key, resource));
             }
             let accumulates = lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
@@ -126,7 +126,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
 
 /// Rejects a network whose subnets raise the address space of its quota above [`MAX_SUBNET_BLOCKS`].
 fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> {
-    for (before, after) in tx.written::<Network>() {
+    for (before, after) in tx.changes::<Network>() {
         let Some(after) = after else { continue };
         let key = quotas.key(stack_of(after));
         let has_key = |network: &&Network| quotas.key(stack_of(*network)) == key;
@@ -147,10 +147,10 @@ fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> 
 
 /// Returns the number of /24 blocks that the explicit subnets of a network occupy. Admin-only networks do not count.
 fn subnet_blocks(network: &Network) -> u64 {
-    if network.spec.as_ref().and_then(grant::of_network).is_some() {
+    if network.spec.as_ref().and_then(grant::restricted_network_setting).is_some() {
         return 0;
     }
-    let subnets = network.asked_subnets();
+    let subnets = network.configured_subnets();
     subnets.iter().map(|subnet| 1_u64 << 24_u8.saturating_sub(subnet.prefix_len())).sum()
 }
 
@@ -177,7 +177,7 @@ fn missing_limit(key: &str, resource: Resource) -> ApiError {
 
 /// Returns the limits and usage of every quota, the shared one first.
 pub fn statuses(view: &View) -> Vec<StackQuotaStatus> {
-    let quotas = Quotas::of(view);
+    let quotas = Quotas::from_view(view);
     let totals = quotas.totals();
     let status = |key: &&str| StackQuotaStatus {
         stack: (*key).to_owned(),

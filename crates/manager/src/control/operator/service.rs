@@ -45,8 +45,9 @@ impl Operator<'_> {
             let (_, is_template) = literal_prefix(&mount.source);
             let may_move = is_template && labels_changed;
             if is_redefined || may_move {
-                let had_it = before.into_iter().flat_map(named_volumes).any(|old| old == mount);
-                self.check_volume(after, mount, may_move || !had_it)?;
+                let was_mounted =
+                    before.into_iter().flat_map(named_volumes).any(|old| old == mount);
+                self.check_volume(after, mount, may_move || !was_mounted)?;
             }
         }
         Ok(())
@@ -56,7 +57,7 @@ impl Operator<'_> {
     /// of an earlier spec are restarted with the service's current labels.
     fn host_access(&self, service: &Service) -> Option<String> {
         let tasks = self.view.tasks_of_service(&service.id);
-        let mut tasks: Vec<&Task> = tasks.filter(|t| t.is_wanted() || !t.is_terminal()).collect();
+        let mut tasks: Vec<&Task> = tasks.filter(|t| t.should_run() || !t.is_terminal()).collect();
         tasks.dedup_by_key(|task| task.spec_version);
         let earlier = tasks.into_iter().filter_map(|task| task.spec.as_deref());
         service.task_spec().into_iter().chain(earlier).find_map(grant::host_access)
@@ -68,9 +69,9 @@ impl Operator<'_> {
         before: Option<&ServiceSpec>,
         after: &ServiceSpec,
     ) -> Result<(), ApiError> {
-        let granted = before.map(grant::of_service).unwrap_or_default();
+        let granted = before.map(grant::service_grants).unwrap_or_default();
         let is_new = |needed: &Grant| !granted.iter().any(|grant| grant.covers(needed));
-        match grant::of_service(after).into_iter().find(is_new) {
+        match grant::service_grants(after).into_iter().find(is_new) {
             None => Ok(()),
             Some(grant) => {
                 Err(admin_only(self.client, &format!("service {} requests {grant}", after.name())))
@@ -82,12 +83,12 @@ impl Operator<'_> {
     /// that process's connections.
     fn check_ports(&self, before: Option<&Service>, after: &Service) -> Result<(), ApiError> {
         let old_ports = before.map_or(&[][..], Service::ports);
-        let is_taken = |port: &&PortConfig| {
+        let is_in_use = |port: &&PortConfig| {
             let listens =
-                |node: &Node| node.program_ports(port.protocol()).contains(&port.published);
+                |node: &Node| node.host_process_ports(port.protocol()).contains(&port.published);
             port.is_ingress() && !old_ports.contains(port) && self.view.all::<Node>().any(listens)
         };
-        after.ports().iter().find(is_taken).map_or(Ok(()), |port| {
+        after.ports().iter().find(is_in_use).map_or(Ok(()), |port| {
             let reason = format!("port {} is used by a process on a node", port.published);
             Err(admin_only(self.client, &reason))
         })

@@ -17,7 +17,7 @@ pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> boo
         task.force_update = requested.force_update;
     }
     // Only selects where the Docker API shows the networks.
-    allowed.has_own_networks = after.has_own_networks;
+    allowed.legacy_networks = after.legacy_networks;
     allowed == *after
 }
 
@@ -41,7 +41,7 @@ pub fn require_private_userns(
     let Some(task) = spec.task.as_mut().filter(|task| grant::host_access(task).is_none()) else {
         return Ok(());
     };
-    if let Some(reason) = userns::obstacle(task) {
+    if let Some(reason) = userns::incompatibility(task) {
         return Err(ApiError::Invalid(format!(
             "service {name}: an operator's service needs a private user namespace: {reason}"
         )));

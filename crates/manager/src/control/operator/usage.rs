@@ -32,9 +32,9 @@ impl Usage {
     }
 
     fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
-        let combine = |one: StackQuota, other: StackQuota| {
+        let combine = |left: StackQuota, right: StackQuota| {
             StackQuota::from_fn(|r| {
-                Some(operation(one.get(r).unwrap_or(0), other.get(r).unwrap_or(0)))
+                Some(operation(left.get(r).unwrap_or(0), right.get(r).unwrap_or(0)))
             })
         };
         Self {
@@ -78,14 +78,14 @@ impl Metered for Service {
     fn usage(&self, view: &View) -> Usage {
         let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
         let specs = self.spec.iter().chain(previous).map(|spec| of_spec(view, spec));
-        let most = specs.fold(Usage::default(), |most, usage| most.combine(usage, u64::max));
+        let peak = specs.fold(Usage::default(), |peak, usage| peak.combine(usage, u64::max));
         // A slow or paused update leaves tasks with the larger limits of an earlier spec.
         let mut current = self.spec.as_ref().map(|spec| of_spec(view, spec)).unwrap_or_default();
         let per_task = of_task(self.task_spec());
-        for task in view.tasks_of_service(&self.id).filter(|t| t.is_wanted() && !t.is_terminal()) {
+        for task in view.tasks_of_service(&self.id).filter(|t| t.should_run() && !t.is_terminal()) {
             current.add(of_task(task.spec.as_deref()).combine(per_task, u64::saturating_sub));
         }
-        most.combine(current, u64::max)
+        peak.combine(current, u64::max)
     }
 }
 
@@ -94,7 +94,7 @@ pub fn of_task(spec: Option<&TaskSpec>) -> Usage {
     let resources = spec.and_then(|spec| spec.resources.as_ref());
     let largest = |field: fn(&Resources) -> i64| {
         let amounts = resources.into_iter().flat_map(|r| r.limits.iter().chain(&r.reservations));
-        Some(amounts.map(field).max().map_or(0, |most| u64::try_from(most).unwrap_or(0)))
+        Some(amounts.map(field).max().map_or(0, |max| u64::try_from(max).unwrap_or(0)))
     };
     let amounts = StackQuota {
         replicas: Some(1),
@@ -110,14 +110,14 @@ pub fn is_lingering(view: &View, task: &Task) -> bool {
     let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
     grace.is_some_and(|grace| time::to_std(grace) > FREE_STOP_GRACE)
         && task.is_on_node()
-        && !task.is_wanted()
+        && !task.should_run()
         && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
 }
 
 /// Whether the managers may still return to the previous spec because an update fails.
 fn may_roll_back(view: &View, service: &Service) -> bool {
     let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
-    let is_outdated = |task: &Task| task.is_wanted() && task.spec_version != service.spec_version;
+    let is_outdated = |task: &Task| task.should_run() && task.spec_version != service.spec_version;
     config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback)
         && (service.update_state() == UpdateState::Updating
             || service.spec_version != service.previous_spec_version
@@ -130,16 +130,18 @@ fn of_spec(view: &View, spec: &ServiceSpec) -> Usage {
     // A job's completed tasks stay in the store, but use no CPU or memory.
     let (tasks, running) = match spec.mode() {
         Mode::Replicated(mode) => {
-            let most = mode.replicas.max(spec.autoscale.map_or(0, |autoscale| autoscale.max));
-            (most, most)
+            let max_replicas =
+                mode.replicas.max(spec.autoscale.map_or(0, |autoscale| autoscale.max));
+            (max_replicas, max_replicas)
         }
         Mode::ReplicatedJob(job) => {
             (job.total_completions, job.max_concurrent.min(job.total_completions))
         }
         Mode::Global(_) | Mode::GlobalJob(_) => (nodes, nodes),
     };
-    let kept_runs = spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history));
-    let copies = tasks.saturating_mul(kept_runs + 1).saturating_add(1);
+    let retained_runs =
+        spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history_limit));
+    let copies = tasks.saturating_mul(retained_runs + 1).saturating_add(1);
 
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();

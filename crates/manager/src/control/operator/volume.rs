@@ -34,7 +34,7 @@ impl Operator<'_> {
         {
             return Err(foreign());
         }
-        let volumes = self.volumes.get_or_init(|| ProtectedVolumes::of(self.client, self.view));
+        let volumes = self.volumes.get_or_init(|| ProtectedVolumes::new(self.client, self.view));
         if volumes.foreign.overlapping(source).is_some() {
             return Err(foreign());
         }
@@ -56,7 +56,7 @@ pub(super) struct ProtectedVolumes<'a> {
 }
 
 impl<'a> ProtectedVolumes<'a> {
-    fn of(client: &ApiClient, view: &'a View) -> Self {
+    fn new(client: &ApiClient, view: &'a View) -> Self {
         let mut volumes = Self::default();
         for service in view.all::<Service>() {
             let stack = stack_of(service);
@@ -122,17 +122,17 @@ impl<'a, T: Copy> NameIndex<'a, T> {
 mod tests {
     use super::*;
 
-    fn overlap(own: &str, other: &str) -> bool {
+    fn overlap(name: &str, other: &str) -> bool {
         let mut index = NameIndex::default();
         for name in ["a", "{{.Node.ID}}", "shoq{{.Node.ID}}", other] {
             index.insert(name, ());
         }
-        index.overlapping(own).is_some()
+        index.overlapping(name).is_some()
     }
 
     #[test]
-    fn a_template_overlaps_every_name_that_it_can_expand_to() {
-        for (one, other, expected) in [
+    fn template_overlaps_all_possible_expansions() {
+        for (first, second, expected) in [
             ("shop_data", "shop_data", true),
             ("shop_data", "shop_data2", false),
             ("shop_{{.Task.Slot}}", "shop_db_data", true),
@@ -140,8 +140,8 @@ mod tests {
             ("shop_data-{{.Task.Slot}}", "shop_db_data", false),
             ("shop_d{{.Task.Slot}}", "shop_db_{{.Node.ID}}", true),
         ] {
-            assert_eq!(overlap(one, other), expected, "{one} {other}");
-            assert_eq!(overlap(other, one), expected, "{other} {one}");
+            assert_eq!(overlap(first, second), expected, "{first} {second}");
+            assert_eq!(overlap(second, first), expected, "{second} {first}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub fn record(
         }
     }
     let mut access = std::mem::take(&mut service.image_access);
-    access.retain(|image, _| images(service).any(|known| known == image));
+    access.retain(|image, _| images(service).any(|existing| existing == image));
     service.image_access = access;
     Ok(())
 }
@@ -46,13 +46,13 @@ fn restrict(
 ) -> Result<(), ApiError> {
     let parsed = ImageRef::parse(image).map_err(|error| ApiError::Invalid(error.to_string()))?;
     let current = stored.and_then(|stored| ImageRef::parse(images(stored).next()?).ok());
-    let is_same_repository =
-        current.is_some_and(|it| it.domain == parsed.domain && it.path == parsed.path);
+    let is_same_repository = current
+        .is_some_and(|current| current.domain == parsed.domain && current.path == parsed.path);
     if stored.is_some() && !is_same_repository {
         // They may be an admin's, and give access to more than the repository they were stored for.
         service.registry_auth = None;
     }
-    if stored.is_some_and(|stored| images(stored).any(|known| known == image)) {
+    if stored.is_some_and(|stored| images(stored).any(|existing| existing == image)) {
         return Ok(());
     }
     let rule = rule(view)?;
@@ -74,7 +74,7 @@ fn rule(view: &View) -> Result<ImageRule<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
     Ok(ImageRule {
         registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),
-        stacks: Stacks::of(view).nested_in("").collect(),
+        stacks: Stacks::from_view(view).nested_in("").collect(),
     })
 }
 

@@ -11,9 +11,9 @@ use crate::error::ApiError;
 
 /// Published ports by number and protocol, for quick comparison.
 #[derive(Default)]
-pub struct Published<'p>(HashMap<(u32, i32), Vec<&'p PortConfig>>);
+pub struct PublishedPorts<'p>(HashMap<(u32, i32), Vec<&'p PortConfig>>);
 
-impl<'p> Published<'p> {
+impl<'p> PublishedPorts<'p> {
     /// Adds a port. One whose number is yet to be chosen conflicts with none.
     pub fn insert(&mut self, port: &'p PortConfig) {
         if port.published != 0 {
@@ -27,8 +27,8 @@ impl<'p> Published<'p> {
     }
 
     /// The ports that conflict with `port` on one host.
-    pub fn meets(&self, port: &PortConfig) -> impl Iterator<Item = &'p PortConfig> {
-        self.same_number(port).iter().copied().filter(|other| port::meet(other, port))
+    pub fn conflicts(&self, port: &PortConfig) -> impl Iterator<Item = &'p PortConfig> {
+        self.same_number(port).iter().copied().filter(|other| port::conflicts_on_host(other, port))
     }
 }
 
@@ -43,7 +43,7 @@ fn daemon_use(node: &Node, port: &PortConfig) -> Option<&'static str> {
 }
 
 /// Rejects the data path ports and the ports of managers' daemons. Workers' reports only cause [`warnings`].
-fn refuse_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
+fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =
         view.all::<Node>().filter(|node| node.role() == NodeRole::Manager).collect();
@@ -52,8 +52,8 @@ fn refuse_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
         // VXLAN uses the first port, encrypted networks the next one.
         let is_data_path = data_path != 0 && (data_path..=data_path + 1).contains(&number);
         if is_data_path && port.protocol() == Protocol::Udp {
-            let text = format!("port {number}/udp cannot be published: overlay networks use it");
-            return Err(ApiError::Conflict(text));
+            let message = format!("port {number}/udp cannot be published: overlay networks use it");
+            return Err(ApiError::Conflict(message));
         }
         if let Some((node, usage)) = managers.iter().find_map(|n| Some((n, daemon_use(n, port)?))) {
             return Err(ApiError::Conflict(format!(
@@ -89,26 +89,28 @@ pub fn warnings(view: &View, service: &Service) -> Option<String> {
 
 /// Refuses ports that another service or the nodes use. Two services may have one port in host mode: the scheduler places
 /// them on different nodes. Ports that the service already had in `before` are not checked against nodes again.
-pub fn refuse_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
+pub fn check_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
     let Some(spec) = view.get::<Service>(id).and_then(|s| s.spec.as_ref()) else { return Ok(()) };
     let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|p| p.published != 0).collect();
     if fixed.is_empty() {
         return Ok(());
     }
-    let mut had = Published::default();
-    before.get::<Service>(id).into_iter().flat_map(Service::ports).for_each(|p| had.insert(p));
-    let is_added = |port: &&PortConfig| !had.meets(port).any(|old| old == *port);
-    refuse_reserved(view, &fixed.iter().copied().filter(is_added).collect::<Vec<_>>())?;
-    let mut wanted = Published::default();
-    fixed.into_iter().for_each(|port| wanted.insert(port));
+    let mut existing = PublishedPorts::default();
+    before.get::<Service>(id).into_iter().flat_map(Service::ports).for_each(|p| existing.insert(p));
+    let is_added = |port: &&PortConfig| !existing.conflicts(port).any(|old| old == *port);
+    check_reserved(view, &fixed.iter().copied().filter(is_added).collect::<Vec<_>>())?;
+    let mut requested = PublishedPorts::default();
+    fixed.into_iter().for_each(|port| requested.insert(port));
     let name = spec.name();
     for other in view.all::<Service>().filter(|s| s.id != id) {
-        for held in other.held_ports() {
-            if let Some(port) = wanted.meets(held).find(|wanted| port::exclude(wanted, held)) {
-                let how =
-                    if held.is_ingress() { "an ingress port" } else { "a host-published port" };
+        for used in other.reserved_ports() {
+            if let Some(port) =
+                requested.conflicts(used).find(|port| port::conflicts_in_cluster(port, used))
+            {
+                let kind =
+                    if used.is_ingress() { "an ingress port" } else { "a host-published port" };
                 return Err(ApiError::Conflict(format!(
-                    "port '{}' of service '{name}' is already in use by service '{}' as {how}",
+                    "port '{}' of service '{name}' is already in use by service '{}' as {kind}",
                     port.published,
                     other.name()
                 )));

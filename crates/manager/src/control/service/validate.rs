@@ -31,16 +31,18 @@ const MAX_COUNT: i64 = 1_000_000_000;
 /// Fills in the defaults of a spec and validates it.
 pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     let name = spec.name().to_owned();
-    name::service(&name).map_err(invalid)?;
-    let about = |refusal: ApiError| match refusal {
-        ApiError::Invalid(text) => ApiError::Invalid(format!("service {name}: {text}")),
-        ApiError::NotBuilt(text) => ApiError::NotBuilt(format!("service {name}: {text}")),
+    name::validate_service(&name).map_err(invalid)?;
+    let with_name = |error: ApiError| match error {
+        ApiError::Invalid(message) => ApiError::Invalid(format!("service {name}: {message}")),
+        ApiError::Unsupported(message) => {
+            ApiError::Unsupported(format!("service {name}: {message}"))
+        }
         other => other,
     };
     // Checks of large lists would take too long.
-    limits::check(&spec).map_err(about)?;
+    limits::check(&spec).map_err(with_name)?;
     spec.fill_defaults();
-    check(&spec).map_err(about)?;
+    check(&spec).map_err(with_name)?;
     Ok(spec)
 }
 
@@ -54,9 +56,9 @@ pub(super) fn registry_auth(auth: Option<&RegistryAuth>) -> Result<(), ApiError>
         return Err(invalid("registry credentials must name their registry"));
     }
     let fields = [&auth.registry, &auth.username, &auth.password, &auth.identity_token];
-    if let Some(longest) = fields.iter().map(|f| f.len()).max().filter(|l| *l > MAX_REGISTRY_AUTH) {
+    if let Some(len) = fields.iter().map(|f| f.len()).max().filter(|l| *l > MAX_REGISTRY_AUTH) {
         return Err(invalid(format!(
-            "registry credentials have {longest} bytes in one field, more than the \
+            "registry credentials have {len} bytes in one field, more than the \
              {MAX_REGISTRY_AUTH} allowed"
         )));
     }
@@ -74,8 +76,8 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         Mode::Global(_) | Mode::GlobalJob(_) => 0,
     };
     if replicas > REPLICAS {
-        let text = format!("{replicas} replicas are more than the {REPLICAS} allowed");
-        return Err(ApiError::Invalid(text));
+        let message = format!("{replicas} replicas are more than the {REPLICAS} allowed");
+        return Err(ApiError::Invalid(message));
     }
     job::check(spec)?;
     if spec.is_global() && spec.task.as_ref().is_some_and(|t| t.singleton) {
@@ -83,8 +85,8 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
     check_dependencies(spec)?;
     check_autoscale(spec)?;
-    for (config, what) in [(&spec.update, "update"), (&spec.rollback, "rollback")] {
-        check_update(config.as_ref(), what)?;
+    for (config, field) in [(&spec.update, "update"), (&spec.rollback, "rollback")] {
+        check_update(config.as_ref(), field)?;
     }
     endpoint::check(spec.endpoint.as_ref())?;
     let task = spec.task.as_ref().ok_or_else(|| invalid("the task template is missing"))?;
@@ -93,32 +95,32 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_restart(task.restart.as_ref())?;
     check_log_driver(task.log_driver.as_ref())?;
     network::check(&task.networks, spec.endpoint.as_ref())?;
-    check_users(task)?;
+    check_userns(task)?;
     let container = task.container.as_ref();
     container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)
 }
 
 /// Refuses a private user namespace where the container cannot have one.
-fn check_users(task: &TaskSpec) -> Result<(), ApiError> {
+fn check_userns(task: &TaskSpec) -> Result<(), ApiError> {
     let private = task.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
-    match userns::obstacle(task).filter(|_| private) {
+    match userns::incompatibility(task).filter(|_| private) {
         Some(reason) => Err(ApiError::Invalid(format!("user namespace private: {reason}"))),
         None => Ok(()),
     }
 }
 
 /// Refuses durations that are negative, or so long that sums of them could overflow.
-pub(super) fn not_negative(
+pub(super) fn check_duration(
     duration: Option<&prost_types::Duration>,
-    what: &str,
+    field: &str,
 ) -> Result<(), ApiError> {
     match duration {
         Some(d) if d.seconds < 0 || d.nanos < 0 => {
-            Err(ApiError::Invalid(format!("{what} must not be negative")))
+            Err(ApiError::Invalid(format!("{field} must not be negative")))
         }
         Some(d) if d.seconds > MAX_SECONDS => {
-            let most = MAX_SECONDS / 3600;
-            Err(ApiError::Invalid(format!("{what} must be at most {most}h")))
+            let max = MAX_SECONDS / 3600;
+            Err(ApiError::Invalid(format!("{field} must be at most {max}h")))
         }
         _ => Ok(()),
     }
@@ -131,46 +133,46 @@ fn check_autoscale(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
     let Autoscale { min, max, cpu_percent, .. } = *autoscale;
     if min == 0 || max < min || max > REPLICAS {
-        let text = format!("autoscale min={min},max={max}: want 1 <= min <= max <= {REPLICAS}");
-        return Err(ApiError::Invalid(text));
+        let message = format!("autoscale min={min},max={max}: want 1 <= min <= max <= {REPLICAS}");
+        return Err(ApiError::Invalid(message));
     }
     if !AUTOSCALE_PERCENT.contains(&cpu_percent) {
-        let (least, most) = (AUTOSCALE_PERCENT.start(), AUTOSCALE_PERCENT.end());
-        let text = format!("autoscale cpu={cpu_percent}%: want {least}% to {most}%");
-        return Err(ApiError::Invalid(text));
+        let (min, max) = (AUTOSCALE_PERCENT.start(), AUTOSCALE_PERCENT.end());
+        let message = format!("autoscale cpu={cpu_percent}%: want {min}% to {max}%");
+        return Err(ApiError::Invalid(message));
     }
-    not_negative(autoscale.cooldown.as_ref(), "autoscale cooldown")
+    check_duration(autoscale.cooldown.as_ref(), "autoscale cooldown")
 }
 
 fn check_dependencies(spec: &ServiceSpec) -> Result<(), ApiError> {
-    let own = spec.name();
+    let service_name = spec.name();
     for dependency in &spec.depends_on {
-        name::service(&dependency.service).map_err(invalid)?;
-        if dependency.service == own {
+        name::validate_service(&dependency.service).map_err(invalid)?;
+        if dependency.service == service_name {
             return Err(invalid("it cannot depend on itself"));
         }
     }
     Ok(())
 }
 
-fn check_update(config: Option<&UpdateConfig>, what: &str) -> Result<(), ApiError> {
+fn check_update(config: Option<&UpdateConfig>, field: &str) -> Result<(), ApiError> {
     let Some(config) = config else { return Ok(()) };
-    not_negative(config.delay.as_ref(), &format!("{what} delay"))?;
-    not_negative(config.monitor.as_ref(), &format!("{what} monitor"))?;
+    check_duration(config.delay.as_ref(), &format!("{field} delay"))?;
+    check_duration(config.monitor.as_ref(), &format!("{field} monitor"))?;
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         let ratio = config.max_failure_ratio;
-        let text = format!("{what} max failure ratio {ratio} must be between 0 and 1");
-        return Err(ApiError::Invalid(text));
+        let message = format!("{field} max failure ratio {ratio} must be between 0 and 1");
+        return Err(ApiError::Invalid(message));
     }
-    if what == "rollback" && config.failure_action() == FailureAction::FailureRollback {
+    if field == "rollback" && config.failure_action() == FailureAction::FailureRollback {
         return Err(invalid("a failed rollback cannot be rolled back: pause or continue"));
     }
     Ok(())
 }
 
 fn check_restart(restart: Option<&RestartPolicy>) -> Result<(), ApiError> {
-    not_negative(restart.and_then(|r| r.delay.as_ref()), "restart delay")?;
-    not_negative(restart.and_then(|r| r.window.as_ref()), "restart window")
+    check_duration(restart.and_then(|r| r.delay.as_ref()), "restart delay")?;
+    check_duration(restart.and_then(|r| r.window.as_ref()), "restart window")
 }
 
 fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiError> {
@@ -189,15 +191,15 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
             )));
         }
         let is_count = |count: i64| (0..=MAX_COUNT).contains(&count);
-        if let Some(wrong) = amount.generic.iter().find(|generic| !is_count(generic.count)) {
+        if let Some(resource) = amount.generic.iter().find(|generic| !is_count(generic.count)) {
             return Err(ApiError::Invalid(format!(
                 "invalid count {} of resource {}: must be from 0 to {MAX_COUNT}",
-                wrong.count, wrong.kind
+                resource.count, resource.kind
             )));
         }
         if amount.pids < 0 {
-            let text = format!("invalid pids limit {}: must not be negative", amount.pids);
-            return Err(ApiError::Invalid(text));
+            let message = format!("invalid pids limit {}: must not be negative", amount.pids);
+            return Err(ApiError::Invalid(message));
         }
     }
     Ok(())
@@ -205,8 +207,8 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
 
 fn check_placement(placement: Option<&Placement>) -> Result<(), ApiError> {
     let Some(placement) = placement else { return Ok(()) };
-    for text in &placement.constraints {
-        Constraint::parse_satisfiable(text).map_err(invalid)?;
+    for expression in &placement.constraints {
+        Constraint::parse_satisfiable(expression).map_err(invalid)?;
     }
     Ok(())
 }
@@ -214,7 +216,9 @@ fn check_placement(placement: Option<&Placement>) -> Result<(), ApiError> {
 fn check_log_driver(driver: Option<&LogDriver>) -> Result<(), ApiError> {
     use log_driver::LogDriverError;
     match driver.map(log_driver::check) {
-        Some(Err(error @ LogDriverError::Driver(_))) => Err(ApiError::NotBuilt(error.to_string())),
+        Some(Err(error @ LogDriverError::Driver(_))) => {
+            Err(ApiError::Unsupported(error.to_string()))
+        }
         Some(Err(error)) => Err(invalid(error)),
         None | Some(Ok(())) => Ok(()),
     }

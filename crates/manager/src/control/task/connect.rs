@@ -18,20 +18,20 @@ pub async fn connect(
     request: ConnectTaskRequest,
 ) -> Result<ConnectTaskResponse, ApiError> {
     for alias in &request.aliases {
-        let valid = alias.split('.').try_for_each(name::service);
+        let valid = alias.split('.').try_for_each(name::validate_service);
         valid.map_err(|error| ApiError::Invalid(format!("alias {alias}: {error}")))?;
     }
     let view = context.view().await?;
     // Reading all tasks would block the runtime.
-    let connector = tokio::task::spawn_blocking(move || Connector::of(&view)).await;
+    let connector = tokio::task::spawn_blocking(move || Connector::new(&view)).await;
     let mut connector = connector.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?;
-    let written = context.write_once(|tx| {
+    let commit = context.write_once(|tx| {
         let view = tx.view().clone();
         let task = find::task(&view, &request.task)?;
-        let network = joinable(&view, &request.network, task)?;
+        let network = resolve_attachable(&view, &request.network, task)?;
         let attachment = NetworkAttachment {
             network_id: network.id.clone(),
-            connected: true,
+            dynamic: true,
             aliases: request.aliases.clone(),
             ..NetworkAttachment::default()
         };
@@ -48,7 +48,7 @@ pub async fn connect(
         tx.update(connected.task)?;
         Ok((task_id, network.id.clone()))
     });
-    let (task, network_id) = outcome(context, written.await?, (&request.task, &request.network))?;
+    let (task, network_id) = outcome(context, commit.await?, (&request.task, &request.network))?;
     Ok(ConnectTaskResponse { task: Some(task), network_id })
 }
 
@@ -56,29 +56,29 @@ pub async fn disconnect(
     context: &ControlContext,
     request: DisconnectTaskRequest,
 ) -> Result<DisconnectTaskResponse, ApiError> {
-    let written = context.write_once(|tx| {
+    let commit = context.write_once(|tx| {
         let mut task = find::task(tx.view(), &request.task)?.clone();
         let network = tx.view().resolve::<Network>(&request.network)?.clone();
         let (name, slot) = (network.name(), task.slot_name());
         let attached = task.networks.iter_mut().find(|a| a.network_id == network.id);
         match attached {
             None => {
-                let text = format!("task {slot} is not connected to network {name}");
-                return Err(ApiError::NotFound(text));
+                let message = format!("task {slot} is not connected to network {name}");
+                return Err(ApiError::NotFound(message));
             }
-            Some(attachment) if !attachment.connected => {
+            Some(attachment) if !attachment.dynamic => {
                 let service = task.service_name();
                 return Err(ApiError::Conflict(format!(
                     "task {slot} has network {name} from its service: 'swarmctl service update \
                      --network-rm {name} {service}' takes it away"
                 )));
             }
-            Some(attachment) => attachment.leaving = true,
+            Some(attachment) => attachment.detaching = true,
         }
         tx.update(task.clone())?;
         Ok((task.id, network.id))
     });
-    let (task, network_id) = outcome(context, written.await?, (&request.task, &request.network))?;
+    let (task, network_id) = outcome(context, commit.await?, (&request.task, &request.network))?;
     Ok(DisconnectTaskResponse { task: Some(task), network_id })
 }
 
@@ -89,7 +89,7 @@ fn outcome(
     (task, network): (&str, &str),
 ) -> Result<(Task, String), ApiError> {
     match written {
-        Some((task_id, network_id)) => Ok((context.written(&task_id)?, network_id)),
+        Some((task_id, network_id)) => Ok((context.read_back(&task_id)?, network_id)),
         None => {
             let view = context.store.view();
             Ok((find::task(&view, task)?.clone(), view.resolve::<Network>(network)?.id.clone()))
@@ -98,16 +98,20 @@ fn outcome(
 }
 
 /// The network, if the task can be connected to it.
-fn joinable<'v>(view: &'v View, reference: &str, task: &Task) -> Result<&'v Network, ApiError> {
+fn resolve_attachable<'v>(
+    view: &'v View,
+    reference: &str,
+    task: &Task,
+) -> Result<&'v Network, ApiError> {
     let slot = task.slot_name();
-    let conflict = |text: String| Err(ApiError::Conflict(text));
-    if task.state() != TaskState::Running || !task.is_wanted() {
+    let conflict = |message: String| Err(ApiError::Conflict(message));
+    if task.state() != TaskState::Running || !task.should_run() {
         let state = task.state().as_str_name().to_lowercase();
         return conflict(format!("task {slot} is not running ({state})"));
     }
     let spec = task.spec.as_ref().map_or(&[][..], |spec| &spec.networks);
-    if let Some(own) = spec.iter().find(|n| matches!(n.target.as_str(), "host" | "none")) {
-        let network = &own.target;
+    if let Some(exclusive) = spec.iter().find(|n| matches!(n.target.as_str(), "host" | "none")) {
+        let network = &exclusive.target;
         return conflict(format!("task {slot} is in network {network}, and can be in no other"));
     }
     if name::is_node_network(reference) {
@@ -127,19 +131,21 @@ fn joinable<'v>(view: &'v View, reference: &str, task: &Task) -> Result<&'v Netw
     }
     match task.networks.iter().find(|a| a.network_id == network.id) {
         None => {}
-        Some(attachment) if attachment.leaving => {
+        Some(attachment) if attachment.detaching => {
             return conflict(format!("task {slot} is still leaving network {name}: try again"));
         }
         Some(_) => {
-            return Err(ApiError::Taken(format!("task {slot} is already in network {name}")));
+            return Err(ApiError::AlreadyExists(format!(
+                "task {slot} is already in network {name}"
+            )));
         }
     }
-    let others = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
-    match network::overlapping(network, others) {
+    let attached = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
+    match network::find_overlap(network, attached) {
         None => Ok(network),
-        Some((other, ours, theirs)) => conflict(format!(
-            "task {slot} cannot be in network {name} and in network {}: their subnets {ours} and \
-             {theirs} overlap",
+        Some((other, subnet, other_subnet)) => conflict(format!(
+            "task {slot} cannot be in network {name} and in network {}: their subnets {subnet} and \
+             {other_subnet} overlap",
             other.name()
         )),
     }

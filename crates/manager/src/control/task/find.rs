@@ -11,28 +11,28 @@ pub fn service_or_task<'v>(
     view: &'v View,
     reference: &str,
 ) -> Result<(&'v Service, Option<&'v Task>), ApiError> {
-    let nobody = || ApiError::NotFound(format!("no such task or service: {reference}"));
-    let found = |error| match error {
-        ResolveError::NotFound { .. } => nobody(),
+    let not_found = || ApiError::NotFound(format!("no such task or service: {reference}"));
+    let map_error = |error| match error {
+        ResolveError::NotFound { .. } => not_found(),
         error => error.into(),
     };
     if let Some((service, slot)) = reference.split_once('.') {
-        let service = view.resolve::<Service>(service).map_err(found)?;
-        let named = |t: &&Task| match slot.parse::<u64>() {
+        let service = view.resolve::<Service>(service).map_err(map_error)?;
+        let in_slot = |t: &&Task| match slot.parse::<u64>() {
             Ok(number) if t.slot != 0 => t.slot == number,
             _ => t.slot == 0 && (t.node_id == slot || owns_hostname(view, &t.node_id, slot)),
         };
-        let newest = |t: &&Task| (is_live(t), t.created_index(), t.id.clone());
-        let task = view.tasks_of_service(&service.id).filter(named).max_by_key(newest);
-        return Ok((service, Some(task.ok_or_else(nobody)?)));
+        let sort_key = |t: &&Task| (is_live(t), t.created_index(), t.id.clone());
+        let task = view.tasks_of_service(&service.id).filter(in_slot).max_by_key(sort_key);
+        return Ok((service, Some(task.ok_or_else(not_found)?)));
     }
     match view.resolve::<Service>(reference) {
         Ok(service) => Ok((service, None)),
         Err(error @ ResolveError::Ambiguous { .. }) => Err(error.into()),
         Err(_) => {
-            let task = view.resolve::<Task>(reference).map_err(found)?;
+            let task = view.resolve::<Task>(reference).map_err(map_error)?;
             // The tasks of a removed service are about to be removed too.
-            let service = view.get::<Service>(&task.service_id).ok_or_else(nobody)?;
+            let service = view.get::<Service>(&task.service_id).ok_or_else(not_found)?;
             Ok((service, Some(task)))
         }
     }
@@ -40,7 +40,8 @@ pub fn service_or_task<'v>(
 
 /// Whether `hostname` refers to this node. A node that reports another node's hostname does not own it.
 fn owns_hostname(view: &View, node_id: &str, hostname: &str) -> bool {
-    view.get::<Node>(node_id).is_some_and(|n| n.hostname() == hostname && !n.is_hostname_taken())
+    view.get::<Node>(node_id)
+        .is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())
 }
 
 /// The task whose container has this name, such as `web.1.ID`.
@@ -65,7 +66,7 @@ pub fn task<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
 
 /// Whether the task is meant to run, or is a job's that has done its work.
 pub fn is_live(task: &Task) -> bool {
-    task.is_wanted() && (!task.is_terminal() || task.has_finished_job())
+    task.should_run() && (!task.is_terminal() || task.has_finished_job())
 }
 
 /// The hostname of the node; its id if there is no such node any more.

@@ -1,7 +1,7 @@
 //! Who may use the cluster from other machines.
 
 use swarm_api::time::to_proto;
-use swarm_ca::{Root, digest_of_pem, new_csr};
+use swarm_ca::{Root, new_csr, pem_digest};
 
 use super::*;
 
@@ -19,61 +19,61 @@ async fn context_with_root() -> ControlContext {
 }
 
 async fn change_cluster(context: &ControlContext, change: impl Fn(&mut Cluster) + Send + Sync) {
-    let written = context.write(|tx| {
+    let commit = context.write(|tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         change(&mut cluster);
         Ok(tx.update(cluster)?)
     });
-    written.await.unwrap();
+    commit.await.unwrap();
 }
 
 fn request(name: &str) -> CreateApiClientRequest {
     CreateApiClientRequest {
         name: name.into(),
         role: ClientRole::Admin.into(),
-        life: Some(to_proto(Duration::from_secs(60))),
+        validity: Some(to_proto(Duration::from_secs(60))),
         csr_der: new_csr().unwrap().1,
         ..CreateApiClientRequest::default()
     }
 }
 
-fn listed(context: &ControlContext) -> Vec<ApiClient> {
+fn stored_clients(context: &ControlContext) -> Vec<ApiClient> {
     context.store.view().cluster().unwrap().api_clients.clone()
 }
 
 #[tokio::test]
-async fn a_client_is_known_by_its_certificate_until_it_is_removed() {
+async fn stores_certificate_digest_until_client_removal() {
     let context = context_with_root().await;
-    let made = api_client::create(&context, request("ci")).await.unwrap();
-    let digest = digest_of_pem(&made.certificate_pem).unwrap();
-    let known = listed(&context);
-    assert_eq!((known.len(), &known[0].digest), (1, &digest));
-    assert_eq!(known[0].root, digest_of_pem(&made.root_ca_pem).unwrap());
-    let taken = api_client::create(&context, request("ci")).await.unwrap_err();
-    assert!(matches!(taken, ApiError::Taken(_)), "{taken}");
+    let created = api_client::create(&context, request("ci")).await.unwrap();
+    let digest = pem_digest(&created.certificate_pem).unwrap();
+    let clients = stored_clients(&context);
+    assert_eq!((clients.len(), &clients[0].digest), (1, &digest));
+    assert_eq!(clients[0].root_ca_digest, pem_digest(&created.root_ca_pem).unwrap());
+    let duplicate = api_client::create(&context, request("ci")).await.unwrap_err();
+    assert!(matches!(duplicate, ApiError::AlreadyExists(_)), "{duplicate}");
     let removal = RemoveApiClientRequest { client: "ci".into() };
     api_client::remove(&context, removal.clone()).await.unwrap();
-    assert!(listed(&context).is_empty());
+    assert!(stored_clients(&context).is_empty());
     let missing = api_client::remove(&context, removal).await.unwrap_err();
     assert_eq!(missing.to_string(), "client ci not found");
 }
 
 #[tokio::test]
-async fn who_asks_again_for_a_client_gets_a_certificate_that_counts() {
+async fn retried_create_reissues_valid_certificate() {
     let context = context_with_root().await;
-    let (request, mut made) = (request("ci"), Vec::new());
+    let (request, mut created) = (request("ci"), Vec::new());
     for _ in 0..2 {
-        let call = under_id(&context, "create_api_client", "r1");
-        made.push(api_client::create(&call, request.clone()).await.unwrap());
-        let digest = digest_of_pem(&made[made.len() - 1].certificate_pem).unwrap();
-        let known = listed(&context);
-        assert_eq!((known.len(), &known[0].digest), (1, &digest));
+        let call = with_request_id(&context, "create_api_client", "r1");
+        created.push(api_client::create(&call, request.clone()).await.unwrap());
+        let digest = pem_digest(&created[created.len() - 1].certificate_pem).unwrap();
+        let clients = stored_clients(&context);
+        assert_eq!((clients.len(), &clients[0].digest), (1, &digest));
     }
-    assert_eq!(made[0].client.as_ref().unwrap().id, made[1].client.as_ref().unwrap().id);
+    assert_eq!(created[0].client.as_ref().unwrap().id, created[1].client.as_ref().unwrap().id);
 }
 
 #[tokio::test]
-async fn the_name_of_an_expired_client_is_free_and_none_lasts_for_ever() {
+async fn reuses_expired_name_and_limits_validity() {
     let context = context_with_root().await;
     api_client::create(&context, request("ci")).await.unwrap();
     change_cluster(&context, |cluster| {
@@ -81,24 +81,24 @@ async fn the_name_of_an_expired_client_is_free_and_none_lasts_for_ever() {
     })
     .await;
     api_client::create(&context, request("ci")).await.unwrap();
-    assert_eq!(listed(&context).len(), 1);
-    for life in [None, Some(to_proto(Duration::from_secs(20 * 365 * 24 * 3600)))] {
-        let request = CreateApiClientRequest { life, ..request("long") };
-        let refused = api_client::create(&context, request).await.unwrap_err();
-        assert!(matches!(refused, ApiError::Invalid(_)), "{refused}");
+    assert_eq!(stored_clients(&context).len(), 1);
+    for validity in [None, Some(to_proto(Duration::from_secs(20 * 365 * 24 * 3600)))] {
+        let request = CreateApiClientRequest { validity, ..request("long") };
+        let error = api_client::create(&context, request).await.unwrap_err();
+        assert!(matches!(error, ApiError::Invalid(_)), "{error}");
     }
 }
 
 #[tokio::test]
-async fn only_operators_are_for_single_stacks() {
+async fn only_operators_accept_stacks() {
     let context = context_with_root().await;
-    let of = |role: ClientRole| CreateApiClientRequest {
+    let with_role = |role: ClientRole| CreateApiClientRequest {
         role: role.into(),
         stacks: vec!["shop".into()],
         ..request("ci")
     };
-    let refused = api_client::create(&context, of(ClientRole::Viewer)).await.unwrap_err();
-    assert_eq!(refused.to_string(), "stacks are for operators: the role viewer has none");
-    api_client::create(&context, of(ClientRole::Operator)).await.unwrap();
-    assert_eq!(listed(&context)[0].stacks, ["shop"]);
+    let error = api_client::create(&context, with_role(ClientRole::Viewer)).await.unwrap_err();
+    assert_eq!(error.to_string(), "stacks are for operators: the role viewer has none");
+    api_client::create(&context, with_role(ClientRole::Operator)).await.unwrap();
+    assert_eq!(stored_clients(&context)[0].stacks, ["shop"]);
 }

@@ -2,7 +2,7 @@
 
 use swarm_api::object::Stored;
 
-use super::services::{make, spec, update_of};
+use super::services::{create_service, spec, update_request};
 use super::*;
 use crate::control::redact;
 
@@ -30,12 +30,13 @@ fn client(role: ClientRole) -> ApiClient {
 }
 
 #[tokio::test]
-async fn only_admins_read_volume_credentials_in_responses_and_watch_events() {
+async fn only_admins_can_read_volume_credentials() {
     let context = context().await;
-    let created = make(&context, with_share("web")).await.unwrap();
+    let created = create_service(&context, with_share("web")).await.unwrap();
     let mut changed = with_share("web");
     container_of(&mut changed).image = "nginx:2".into();
-    let service = service::update(&context, update_of(&created, changed)).await.unwrap().service;
+    let service =
+        service::update(&context, update_request(&created, changed)).await.unwrap().service;
     let task = Task { spec: with_share("web").task.map(Into::into), ..Task::default() };
     for role in [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin] {
         let (service, tasks) = (service.clone(), vec![task.clone()]);
@@ -43,35 +44,35 @@ async fn only_admins_read_volume_credentials_in_responses_and_watch_events() {
         let events = objects.map(|object| redact::any(&object, Some(&client(role))));
         let mut response = ExplainPlacementResponse { service, tasks, ..Default::default() };
         redact::response(&mut response, Some(&client(role)));
-        for shown in [format!("{response:?}"), format!("{events:?}")] {
-            assert_eq!(shown.contains("hunter2"), role == ClientRole::Admin, "{shown}");
+        for output in [format!("{response:?}"), format!("{events:?}")] {
+            assert_eq!(output.contains("hunter2"), role == ClientRole::Admin, "{output}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_redacted_spec_keeps_the_stored_credentials_only_for_the_same_mount() {
+async fn restores_redacted_credentials_only_for_same_mount() {
     let context = context().await;
-    let mut service = make(&context, with_share("web")).await.unwrap();
+    let mut service = create_service(&context, with_share("web")).await.unwrap();
     volume_credentials::redact_service(&mut service);
     let redacted = service.spec.clone().unwrap();
 
     let mut redirected = redacted.clone();
     let options = &mut container_of(&mut redirected).mounts[0].volume_driver_opts;
     options.insert("device".into(), "//attacker/share".into());
-    let error = service::update(&context, update_of(&service, redirected)).await.unwrap_err();
+    let error = service::update(&context, update_request(&service, redirected)).await.unwrap_err();
     assert!(error.to_string().contains("contain <redacted>"), "{error}");
     let copy = ServiceSpec { annotations: annotations("copy"), ..redacted.clone() };
-    let error = make(&context, copy).await.unwrap_err();
+    let error = create_service(&context, copy).await.unwrap_err();
     assert!(error.to_string().contains("contain <redacted>"), "{error}");
 
-    let updated = service::update(&context, update_of(&service, redacted)).await.unwrap();
+    let updated = service::update(&context, update_request(&service, redacted)).await.unwrap();
     let mut stored = updated.service.unwrap().spec.unwrap();
     assert_eq!(container_of(&mut stored).mounts[0].volume_driver_opts["o"], PASSWORD);
 }
 
 #[tokio::test]
-async fn many_references_to_one_large_config_are_rejected() {
+async fn rejects_excessive_total_config_size() {
     let context = context().await;
     let data = vec![b'x'; 1_000_000];
     let large = ConfigSpec { annotations: annotations("large"), data, ..ConfigSpec::default() };
@@ -86,7 +87,8 @@ async fn many_references_to_one_large_config_are_rejected() {
         container_of(&mut spec).configs = (0..count).map(reference).collect();
         spec
     };
-    make(&context, with_references("few", 16)).await.unwrap();
-    let error = make(&context, with_references("many", 1000)).await.unwrap_err().to_string();
+    create_service(&context, with_references("few", 16)).await.unwrap();
+    let error =
+        create_service(&context, with_references("many", 1000)).await.unwrap_err().to_string();
     assert!(error.contains("secrets and configs total 1000000000 bytes"), "{error}");
 }

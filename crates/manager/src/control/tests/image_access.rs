@@ -1,6 +1,6 @@
 //! The image restrictions that are stored with an operator's services.
 
-use super::services::{make, spec, update_of};
+use super::services::{create_service, spec, update_request};
 use super::*;
 
 /// Returns the contexts of an admin and of an operator of the stack `shop`.
@@ -17,7 +17,7 @@ async fn contexts() -> (ControlContext, ControlContext) {
     (admin, operator)
 }
 
-fn running(image: &str) -> ServiceSpec {
+fn with_image(image: &str) -> ServiceSpec {
     let mut spec = spec("shop_web");
     let labels = &mut spec.annotations.as_mut().unwrap().labels;
     labels.insert(stack::NAMESPACE_LABEL.into(), "shop".into());
@@ -32,14 +32,14 @@ fn stored(context: &ControlContext) -> Service {
 }
 
 async fn set_image(context: &ControlContext, image: &str) -> ImageAccess {
-    service::update(context, update_of(&stored(context), running(image))).await.unwrap();
+    service::update(context, update_request(&stored(context), with_image(image))).await.unwrap();
     stored(context).access_to(image)
 }
 
 #[tokio::test]
-async fn restriction_follows_the_client_that_selected_the_image() {
+async fn restriction_follows_client_that_selected_image() {
     let (admin, operator) = contexts().await;
-    make(&admin, running("bank/private:1")).await.unwrap();
+    create_service(&admin, with_image("bank/private:1")).await.unwrap();
     assert_eq!(set_image(&operator, "bank/private:1").await, ImageAccess::Any);
     assert_eq!(set_image(&operator, "shop/web:1").await, ImageAccess::Repository);
     assert_eq!(set_image(&operator, "bank/private:2").await, ImageAccess::Registry);
@@ -47,7 +47,7 @@ async fn restriction_follows_the_client_that_selected_the_image() {
     assert_eq!(set_image(&admin, "bank/private:3").await, ImageAccess::Any);
     let rollback = UpdateServiceRequest {
         rollback: true,
-        ..update_of(&stored(&admin), ServiceSpec::default())
+        ..update_request(&stored(&admin), ServiceSpec::default())
     };
     service::update(&admin, rollback).await.unwrap();
     assert_eq!(stored(&admin).access_to("bank/private:2"), ImageAccess::Registry);
@@ -62,7 +62,7 @@ async fn operator_cannot_use_stored_credentials_for_another_repository() {
         password: "hidden".into(),
         ..RegistryAuth::default()
     });
-    let request = CreateServiceRequest { spec: Some(running("r.example/web:1")), registry_auth };
+    let request = CreateServiceRequest { spec: Some(with_image("r.example/web:1")), registry_auth };
     service::create(&admin, request).await.unwrap();
     set_image(&operator, "r.example/web:2").await;
     assert!(stored(&admin).registry_auth.is_some());
@@ -71,7 +71,7 @@ async fn operator_cannot_use_stored_credentials_for_another_repository() {
 }
 
 #[tokio::test]
-async fn operator_is_denied_other_repositories_of_the_cluster_registry() {
+async fn denies_operator_foreign_cluster_registry_repositories() {
     let (admin, operator) = contexts().await;
     let registry = Some(ClusterRegistry {
         hosts: vec!["localhost:5000".into()],
@@ -79,7 +79,8 @@ async fn operator_is_denied_other_repositories_of_the_cluster_registry() {
         ..ClusterRegistry::default()
     });
     registry::set(&admin, SetRegistryRequest { registry }).await.unwrap();
-    let error = make(&operator, running("localhost:5000/bank/api:1")).await.unwrap_err();
+    let error =
+        create_service(&operator, with_image("localhost:5000/bank/api:1")).await.unwrap_err();
     assert!(matches!(error, ApiError::Denied(_)), "{error}");
-    make(&operator, running("localhost:5000/shop/web:1")).await.unwrap();
+    create_service(&operator, with_image("localhost:5000/shop/web:1")).await.unwrap();
 }

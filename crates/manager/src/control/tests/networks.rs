@@ -14,21 +14,21 @@ fn service_on(name: &str, networks: &[&str]) -> CreateServiceRequest {
     CreateServiceRequest { spec: Some(spec), ..CreateServiceRequest::default() }
 }
 
-async fn refused(context: &ControlContext, change: impl FnOnce(&mut NetworkSpec)) -> String {
+async fn create_error(context: &ControlContext, change: impl FnOnce(&mut NetworkSpec)) -> String {
     let mut spec = NetworkSpec { annotations: annotations("net"), ..NetworkSpec::default() };
     change(&mut spec);
     let request = CreateNetworkRequest { spec: Some(spec) };
     network::create(context, request).await.unwrap_err().to_string()
 }
 
-fn subnet(text: &str) -> IpamConfig {
-    IpamConfig { subnet: text.into(), ..IpamConfig::default() }
+fn subnet(cidr: &str) -> IpamConfig {
+    IpamConfig { subnet: cidr.into(), ..IpamConfig::default() }
 }
 
 #[tokio::test]
-async fn networks_may_overlap_but_not_where_one_service_is_on_both() {
+async fn allows_overlap_unless_service_uses_both() {
     let context = context().await;
-    make_network(&context, "front", "10.9.0.0/16").await.unwrap();
+    create_network(&context, "front", "10.9.0.0/16").await.unwrap();
     let spec = NetworkSpec {
         annotations: annotations("back"),
         ipam: vec![subnet("10.9.1.0/24")],
@@ -36,12 +36,12 @@ async fn networks_may_overlap_but_not_where_one_service_is_on_both() {
     };
     let request = CreateNetworkRequest { spec: Some(spec) };
     let warnings = network::create(&context, request).await.unwrap().warnings;
-    let wanted = "subnet 10.9.1.0/24 overlaps with subnet 10.9.0.0/16 of network front: no service \
+    let expected = "subnet 10.9.1.0/24 overlaps with subnet 10.9.0.0/16 of network front: no service \
                   can be on both";
-    assert_eq!(warnings, [wanted]);
+    assert_eq!(warnings, [expected]);
     let both = service_on("both", &["front", "back"]);
-    let text = service::create(&context, both).await.unwrap_err().to_string();
-    assert!(text.contains("front") && text.contains("back") && text.contains("10.9.1.0/24"));
+    let error = service::create(&context, both).await.unwrap_err().to_string();
+    assert!(error.contains("front") && error.contains("back") && error.contains("10.9.1.0/24"));
     service::create(&context, service_on("one", &["back"])).await.unwrap();
     context
         .write(|tx| {
@@ -51,15 +51,15 @@ async fn networks_may_overlap_but_not_where_one_service_is_on_both() {
         })
         .await
         .unwrap();
-    let text = make_network(&context, "low", "10.0.1.0/24").await.unwrap_err().to_string();
+    let error = create_network(&context, "low", "10.0.1.0/24").await.unwrap_err().to_string();
     assert_eq!(
-        text,
+        error,
         "subnet 10.0.1.0/24 of network low overlaps with subnet 10.0.0.0/20 of network ingress"
     );
 }
 
 #[tokio::test]
-async fn who_names_a_subnet_that_a_node_reaches_otherwise_is_told() {
+async fn warns_about_subnet_overlapping_host_route() {
     let context = context().await;
     let node = |id: &str| Node {
         id: id.into(),
@@ -74,21 +74,21 @@ async fn who_names_a_subnet_that_a_node_reaches_otherwise_is_told() {
         .write(|tx| Ok(["w1", "w2"].iter().try_for_each(|id| tx.create(node(id)))?))
         .await
         .unwrap();
-    let make = async |name: &str, text: &str| {
-        let ipam = vec![subnet(text)];
+    let create = async |name: &str, cidr: &str| {
+        let ipam = vec![subnet(cidr)];
         let spec = NetworkSpec { annotations: annotations(name), ipam, ..NetworkSpec::default() };
         let request = CreateNetworkRequest { spec: Some(spec) };
         network::create(&context, request).await.unwrap().warnings
     };
-    let wanted = "subnet 10.0.32.0/20 overlaps with 10.0.32.0/24, which node w1 (and 1 more) \
+    let expected = "subnet 10.0.32.0/20 overlaps with 10.0.32.0/24, which node w1 (and 1 more) \
                   reaches by a route of its own: containers of network db cannot reach what is \
                   there";
-    assert_eq!(make("db", "10.0.32.0/20").await, [wanted]);
-    assert!(make("app", "10.0.64.0/20").await.is_empty());
+    assert_eq!(create("db", "10.0.32.0/20").await, [expected]);
+    assert!(create("app", "10.0.64.0/20").await.is_empty());
 }
 
 #[tokio::test]
-async fn what_no_tunnel_carries_is_refused_what_it_cannot_have() {
+async fn rejects_invalid_macvlan_settings() {
     let context = context().await;
     let lan = |s: &mut NetworkSpec| {
         s.driver = "macvlan".into();
@@ -107,13 +107,13 @@ async fn what_no_tunnel_carries_is_refused_what_it_cannot_have() {
         ("the ingress network must be overlay", |s| s.ingress = true),
         ("known here: overlay, bridge, macvlan", |s| s.driver = "ipvlan".into()),
     ];
-    for (word, change) in cases {
-        let said = refused(&context, |s| {
+    for (expected, change) in cases {
+        let error = create_error(&context, |s| {
             lan(s);
             change(s);
         });
-        let said = said.await;
-        assert!(said.contains(word), "{word}: {said}");
+        let error = error.await;
+        assert!(error.contains(expected), "{expected}: {error}");
     }
     let mut spec = NetworkSpec { annotations: annotations("lan"), ..NetworkSpec::default() };
     lan(&mut spec);
@@ -124,22 +124,22 @@ async fn what_no_tunnel_carries_is_refused_what_it_cannot_have() {
     let port = PortConfig { mode: PublishMode::Host.into(), ..port };
     publishing.spec.as_mut().unwrap().endpoint =
         Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() });
-    let text = service::create(&context, publishing).await.unwrap_err().to_string();
-    assert!(text.contains("host mode from network lan"), "{text}");
+    let error = service::create(&context, publishing).await.unwrap_err().to_string();
+    assert!(error.contains("host mode from network lan"), "{error}");
 }
 
 #[tokio::test]
-async fn names_that_are_taken_or_predefined_are_refused() {
+async fn rejects_duplicate_and_predefined_network_names() {
     let context = context().await;
-    make_network(&context, "front", "").await.unwrap();
-    let text = make_network(&context, "front", "").await.unwrap_err().to_string();
-    assert_eq!(text, "network with name front already exists");
-    let text = make_network(&context, "host", "").await.unwrap_err().to_string();
-    assert_eq!(text, "operation is not permitted on predefined host network");
+    create_network(&context, "front", "").await.unwrap();
+    let error = create_network(&context, "front", "").await.unwrap_err().to_string();
+    assert_eq!(error, "network with name front already exists");
+    let error = create_network(&context, "host", "").await.unwrap_err().to_string();
+    assert_eq!(error, "operation is not permitted on predefined host network");
 }
 
 #[tokio::test]
-async fn subnets_that_cannot_be_right_are_refused_by_their_value() {
+async fn rejects_invalid_subnets() {
     let context = context().await;
     let cases: [(&str, &[&str], bool); 7] = [
         ("nonsense", &["subnet nonsense is not valid"], false),
@@ -150,35 +150,36 @@ async fn subnets_that_cannot_be_right_are_refused_by_their_value() {
         ("fd00::1/64", &["did you mean fd00::/64"], true),
         ("", &["every ip-range or gateway must have a corresponding subnet"], false),
     ];
-    for (text, words, ipv6) in cases {
-        let said = refused(&context, |spec| {
+    for (cidr, fragments, ipv6) in cases {
+        let error = create_error(&context, |spec| {
             spec.ipv6 = ipv6;
-            spec.ipam = vec![subnet(text)];
+            spec.ipam = vec![subnet(cidr)];
         });
-        let said = said.await;
-        assert!(words.iter().all(|word| said.contains(word)), "{text}: {said}");
+        let error = error.await;
+        assert!(fragments.iter().all(|fragment| error.contains(fragment)), "{cidr}: {error}");
     }
-    let said = refused(&context, |s| s.ipam = vec![subnet("10.1.0.0/16"), subnet("10.1.1.0/24")]);
-    assert!(said.await.contains("multiple overlapping subnet configuration is not supported"));
+    let error =
+        create_error(&context, |s| s.ipam = vec![subnet("10.1.0.0/16"), subnet("10.1.1.0/24")]);
+    assert!(error.await.contains("multiple overlapping subnet configuration is not supported"));
     let outside = IpamConfig {
         reserved: [("a".to_owned(), "10.2.0.1".to_owned())].into(),
         ..subnet("10.1.0.0/16")
     };
-    let said = refused(&context, |s| s.ipam = vec![outside]).await;
-    assert!(said.contains("aux-address 10.2.0.1 is not valid or not in 10.1.0.0/16"), "{said}");
+    let error = create_error(&context, |s| s.ipam = vec![outside]).await;
+    assert!(error.contains("aux-address 10.2.0.1 is not valid or not in 10.1.0.0/16"), "{error}");
 }
 
 #[tokio::test]
-async fn an_mtu_out_of_range_is_refused_with_the_range() {
+async fn rejects_mtu_out_of_range() {
     let context = context().await;
     for (key, value) in [("mtu", "100"), ("com.docker.network.driver.mtu", "70000"), ("mtu", "x")] {
-        let said = refused(&context, |s| {
+        let error = create_error(&context, |s| {
             s.driver_opts.insert(key.into(), value.into());
         });
-        let said = said.await;
+        let error = error.await;
         assert!(
-            said.contains(&format!("mtu {value} is out of range, want 576 to 65425")),
-            "{said}"
+            error.contains(&format!("mtu {value} is out of range, want 576 to 65425")),
+            "{error}"
         );
     }
 }
@@ -201,47 +202,47 @@ async fn update(
 }
 
 #[tokio::test]
-async fn a_network_grows_and_never_shrinks() {
+async fn subnets_can_expand_but_not_shrink() {
     let context = context().await;
-    let made = make_network(&context, "front", "10.9.0.0/24").await.unwrap();
+    let created = create_network(&context, "front", "10.9.0.0/24").await.unwrap();
     context
         .write(|tx| {
-            let mut network = tx.view().get::<Network>(&made.id).cloned().unwrap();
+            let mut network = tx.view().get::<Network>(&created.id).cloned().unwrap();
             (network.subnet, network.gateway) = ("10.9.0.0/24".into(), "10.9.0.1".into());
             Ok(tx.update(network)?)
         })
         .await
         .unwrap();
     let grown = update(&context, "front", |s| s.ipam.push(subnet("10.77.0.0/24"))).await.unwrap();
-    assert_eq!(grown.asked_subnets().len(), 2);
+    assert_eq!(grown.configured_subnets().len(), 2);
     update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap();
     for shrunk in ["10.9.0.0/25", "10.10.0.0/16"] {
-        let text = update(&context, "front", |s| s.ipam[0] = subnet(shrunk)).await.unwrap_err();
-        assert!(text.to_string().contains("10.9.0.0/24 can only grow"), "{text}");
+        let error = update(&context, "front", |s| s.ipam[0] = subnet(shrunk)).await.unwrap_err();
+        assert!(error.to_string().contains("10.9.0.0/24 can only grow"), "{error}");
     }
-    let text = update(&context, "front", |s| s.internal = true).await.unwrap_err().to_string();
-    assert_eq!(text, "network front: only updates to labels, and subnets that grow, are allowed");
-    let labelled = update(&context, "front", |s| {
+    let error = update(&context, "front", |s| s.internal = true).await.unwrap_err().to_string();
+    assert_eq!(error, "network front: only updates to labels, and subnets that grow, are allowed");
+    let labeled = update(&context, "front", |s| {
         s.annotations.as_mut().unwrap().labels.insert("a".into(), "b".into());
     });
-    assert_eq!(labelled.await.unwrap().labels().unwrap()["a"], "b");
+    assert_eq!(labeled.await.unwrap().labels().unwrap()["a"], "b");
 }
 
 #[tokio::test]
-async fn a_network_does_not_grow_into_another_one_of_the_same_service() {
+async fn rejects_expansion_overlapping_service_network() {
     let context = context().await;
-    make_network(&context, "front", "10.9.0.0/24").await.unwrap();
-    make_network(&context, "back", "10.9.1.0/24").await.unwrap();
+    create_network(&context, "front", "10.9.0.0/24").await.unwrap();
+    create_network(&context, "back", "10.9.1.0/24").await.unwrap();
     service::create(&context, service_on("both", &["front", "back"])).await.unwrap();
-    let text = update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap_err();
-    let text = text.to_string();
-    assert!(text.contains("back") && text.contains("service both is on both"), "{text}");
+    let error = update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap_err();
+    let error = error.to_string();
+    assert!(error.contains("back") && error.contains("service both is on both"), "{error}");
 }
 
 #[tokio::test]
-async fn the_name_of_a_removed_network_is_free_though_tasks_may_still_be_in_it() {
+async fn removed_network_name_is_reusable_immediately() {
     let context = context().await;
-    let old = make_network(&context, "net", "").await.unwrap();
+    let old = create_network(&context, "net", "").await.unwrap();
     let request = || RemoveNetworkRequest { network: "net".into() };
     network::remove(&context, request()).await.unwrap();
     let missing = network::remove(&context, request()).await.unwrap_err().to_string();
@@ -250,7 +251,7 @@ async fn the_name_of_a_removed_network_is_free_though_tasks_may_still_be_in_it()
     assert!(network::get(&context, by_id).await.is_err());
     let listed = network::list(&context, ListNetworksRequest::default()).await.unwrap().networks;
     assert_eq!(listed.len(), 1, "the ingress network is left");
-    let new = make_network(&context, "net", "").await.unwrap();
+    let new = create_network(&context, "net", "").await.unwrap();
     assert_ne!(new.id, old.id);
     service::create(&context, service_on("web", &["net"])).await.unwrap();
     assert!(context.store.view().services_using_network(&old.id).next().is_none());

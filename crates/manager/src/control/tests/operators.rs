@@ -5,7 +5,7 @@ mod names;
 mod property;
 mod quotas;
 
-use super::services::{publishing, spec, update_of};
+use super::services::{publishing, spec, update_request};
 use super::*;
 
 /// A context of root, and one of an operator of the same cluster who has these stacks.
@@ -30,17 +30,17 @@ async fn contexts(stacks: &[&str]) -> (ControlContext, ControlContext) {
     (root, operator)
 }
 
-fn of_stack(name: &str, stack: &str) -> Option<Annotations> {
+fn stack_annotations(name: &str, stack: &str) -> Option<Annotations> {
     let labels = [(stack::NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
     Some(Annotations { name: name.into(), labels })
 }
 
-fn service_of(name: &str, stack: &str) -> ServiceSpec {
-    ServiceSpec { annotations: of_stack(name, stack), ..spec(name) }
+fn stack_service(name: &str, stack: &str) -> ServiceSpec {
+    ServiceSpec { annotations: stack_annotations(name, stack), ..spec(name) }
 }
 
-async fn make(context: &ControlContext, spec: ServiceSpec) -> Result<Service, String> {
-    services::make(context, spec).await.map_err(|refusal| refusal.to_string())
+async fn create_service(context: &ControlContext, spec: ServiceSpec) -> Result<Service, String> {
+    services::create_service(context, spec).await.map_err(|error| error.to_string())
 }
 
 fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
@@ -70,7 +70,7 @@ async fn edit(
     let stored = context.store.view().resolve::<Service>(name).map_err(|e| e.to_string())?.clone();
     let mut spec = stored.spec.clone().unwrap();
     change(&mut spec);
-    let updated = service::update(context, update_of(&stored, spec)).await;
+    let updated = service::update(context, update_request(&stored, spec)).await;
     updated.map(|response| response.service.unwrap()).map_err(|error| error.to_string())
 }
 
@@ -100,63 +100,67 @@ fn visible_names(view: &swarm_raft_store::View, service: &Service) -> Vec<String
     names.into_iter().collect()
 }
 
-async fn secret_of(context: &ControlContext, name: &str, stack: &str) -> Result<(), String> {
-    let annotations = of_stack(name, stack);
+async fn create_stack_secret(
+    context: &ControlContext,
+    name: &str,
+    stack: &str,
+) -> Result<(), String> {
+    let annotations = stack_annotations(name, stack);
     let spec = SecretSpec { annotations, data: b"x".to_vec(), ..SecretSpec::default() };
-    let made = secret::create(context, CreateSecretRequest { spec: Some(spec) }).await;
-    made.map(drop).map_err(|refusal| refusal.to_string())
+    let created = secret::create(context, CreateSecretRequest { spec: Some(spec) }).await;
+    created.map(drop).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
-async fn an_operator_changes_the_services_of_his_stacks_and_no_others() {
+async fn operator_can_only_change_services_in_assigned_stacks() {
     let (root, ci) = contexts(&["shop"]).await;
-    let web = make(&ci, service_of("shop_web", "shop")).await.unwrap();
-    let refused = make(&ci, spec("web")).await.unwrap_err();
-    assert_eq!(refused, "service web belongs to no stack: client ci may only change stack shop");
-    let blog = make(&root, service_of("blog_web", "blog")).await.unwrap();
+    let web = create_service(&ci, stack_service("shop_web", "shop")).await.unwrap();
+    let error = create_service(&ci, spec("web")).await.unwrap_err();
+    assert_eq!(error, "service web belongs to no stack: client ci may only change stack shop");
+    let blog = create_service(&root, stack_service("blog_web", "blog")).await.unwrap();
     let remove = |id: &str| service::remove(&ci, RemoveServiceRequest { service: id.into() });
-    let refused = remove(&blog.id).await.unwrap_err();
-    assert!(matches!(refused, ApiError::Denied(_)), "{refused}");
+    let error = remove(&blog.id).await.unwrap_err();
+    assert!(matches!(error, ApiError::Denied(_)), "{error}");
     // Nor does he take over what others have, or give away what he has.
     for (service, stack) in [(&blog, "shop"), (&web, "blog")] {
-        let taken = ServiceSpec {
-            annotations: of_stack(service.name(), stack),
+        let moved = ServiceSpec {
+            annotations: stack_annotations(service.name(), stack),
             ..service.spec.clone().unwrap()
         };
-        assert!(service::update(&ci, update_of(service, taken)).await.is_err(), "{stack}");
+        assert!(service::update(&ci, update_request(service, moved)).await.is_err(), "{stack}");
     }
     remove(&web.id).await.unwrap();
 }
 
 #[tokio::test]
-async fn an_operator_s_containers_get_no_secret_of_another_stack() {
+async fn operator_cannot_mount_secret_from_another_stack() {
     let (root, ci) = contexts(&["shop"]).await;
-    secret_of(&ci, "shop_own", "shop").await.unwrap();
-    assert!(secret_of(&ci, "other", "blog").await.is_err());
-    secret_of(&root, "other", "blog").await.unwrap();
-    for (secret, is_given) in [("shop_own", true), ("other", false)] {
-        let mut spec = service_of(&format!("shop_{secret}"), "shop");
+    create_stack_secret(&ci, "shop_own", "shop").await.unwrap();
+    assert!(create_stack_secret(&ci, "other", "blog").await.is_err());
+    create_stack_secret(&root, "other", "blog").await.unwrap();
+    for (secret, is_allowed) in [("shop_own", true), ("other", false)] {
+        let mut spec = stack_service(&format!("shop_{secret}"), "shop");
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         let secret_name = secret.to_owned();
         container.secrets = vec![SecretReference { secret_name, ..Default::default() }];
-        assert_eq!(make(&ci, spec).await.is_ok(), is_given, "{secret}");
+        assert_eq!(create_service(&ci, spec).await.is_ok(), is_allowed, "{secret}");
     }
 }
 
 #[tokio::test]
-async fn an_operator_s_containers_get_nothing_of_their_nodes() {
+async fn operator_cannot_request_host_access() {
     let (root, ci) = contexts(&[]).await;
     let mount = |text: &str| vec![mount::parse_csv(text).unwrap()];
-    let volume = |kind: &str, how: &str| {
+    let volume = |kind: &str, options: &str| {
         let mut mounts = mount("source=net,dst=/d,volume-opt=type=nfs,volume-opt=device=/");
         mounts[0].source.clear();
         mounts[0].volume_driver_opts.insert("type".into(), kind.into());
-        mounts[0].volume_driver_opts.insert("o".into(), how.into());
+        mounts[0].volume_driver_opts.insert("o".into(), options.into());
         mounts
     };
     type Edit<'a> = &'a dyn Fn(&mut ContainerSpec);
-    let hasty = || Ulimit { name: "RTPRIO".into(), soft: 1, hard: 1 };
-    let wishes: [(&str, Edit<'_>, bool); 13] = [
+    let realtime = || Ulimit { name: "RTPRIO".into(), soft: 1, hard: 1 };
+    let cases: [(&str, Edit<'_>, bool); 13] = [
         ("plain", &|_| {}, true),
         ("volume", &|c| c.mounts = mount("type=volume,target=/data"), true),
         ("bind", &|c| c.mounts = mount("type=bind,source=/,target=/host"), false),
@@ -174,43 +178,43 @@ async fn an_operator_s_containers_get_nothing_of_their_nodes() {
         ("disguised", &|c| c.mounts = volume("tmpfs", "ro, bind"), false),
         ("filled-in", &|c| c.mounts = volume("tmpfs", "{{\"bind\"}}"), false),
         ("spared", &|c| c.oom_score_adj = -1, false),
-        ("hasty", &|c| c.ulimits = vec![hasty()], false),
+        ("hasty", &|c| c.ulimits = vec![realtime()], false),
         ("privileged", &|c| c.edit_host_access(|access| access.privileged = true), false),
         ("capable", &|c| c.cap_add = vec!["CAP_SYS_PTRACE".into()], false),
         ("usual", &|c| c.cap_add = vec!["net_bind_service".into()], true),
     ];
-    for (name, edit, is_given) in wishes {
+    for (name, edit, is_allowed) in cases {
         let mut spec = spec(name);
         edit(spec.task.as_mut().unwrap().container.as_mut().unwrap());
-        let made = make(&ci, spec.clone()).await;
-        assert_eq!(made.is_ok(), is_given, "{name}: {made:?}");
-        if is_given {
+        let created = create_service(&ci, spec.clone()).await;
+        assert_eq!(created.is_ok(), is_allowed, "{name}: {created:?}");
+        if is_allowed {
             continue;
         }
         // He may scale what an admin has made so, and not change what runs there.
-        let service = make(&root, spec.clone()).await.unwrap();
+        let service = create_service(&root, spec.clone()).await.unwrap();
         let mode = service_spec::Mode::Replicated(ReplicatedMode { replicas: 3 });
         let mut scaled = ServiceSpec { mode: Some(mode), ..service.spec.clone().unwrap() };
-        let service = service::update(&ci, update_of(&service, scaled.clone())).await;
+        let service = service::update(&ci, update_request(&service, scaled.clone())).await;
         let service = service.unwrap().service.unwrap();
         scaled.task.as_mut().unwrap().container.as_mut().unwrap().image = "evil".into();
-        assert!(service::update(&ci, update_of(&service, scaled)).await.is_err(), "{name}");
+        assert!(service::update(&ci, update_request(&service, scaled)).await.is_err(), "{name}");
     }
 }
 
 #[tokio::test]
-async fn an_operator_s_containers_get_the_volumes_of_his_stacks_and_no_others() {
+async fn operator_can_only_mount_volumes_of_assigned_stacks() {
     let (root, ci) = contexts(&["shop"]).await;
     let with = |name: &str, stack: &str, volume: &str| {
-        let mut spec = service_of(name, stack);
+        let mut spec = stack_service(name, stack);
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         let (source, target) = (volume.to_owned(), "/data".to_owned());
         container.mounts = vec![Mount { source, target, ..Mount::default() }];
         spec
     };
-    make(&root, with("shop_db_pg", "shop_db", "shop_db_data")).await.unwrap();
-    make(&root, with("cache", "blog", "shop_cache")).await.unwrap();
-    for (number, (volume, is_his)) in [
+    create_service(&root, with("shop_db_pg", "shop_db", "shop_db_data")).await.unwrap();
+    create_service(&root, with("cache", "blog", "shop_cache")).await.unwrap();
+    for (number, (volume, is_allowed)) in [
         ("shop_data", true),
         ("shop_data-{{.Task.Slot}}", true),
         ("data", false),
@@ -223,48 +227,48 @@ async fn an_operator_s_containers_get_the_volumes_of_his_stacks_and_no_others() 
     .into_iter()
     .enumerate()
     {
-        let made = make(&ci, with(&format!("shop_web{number}"), "shop", volume)).await;
-        assert_eq!(made.is_ok(), is_his, "{volume}: {made:?}");
+        let created = create_service(&ci, with(&format!("shop_web{number}"), "shop", volume)).await;
+        assert_eq!(created.is_ok(), is_allowed, "{volume}: {created:?}");
     }
 }
 
 #[tokio::test]
-async fn an_operator_takes_neither_the_ports_of_nodes_nor_the_room_of_others() {
+async fn operator_cannot_use_privileged_ports_or_raise_priority() {
     let (root, ci) = contexts(&[]).await;
-    for (port, is_given) in [(22, false), (80, true), (443, true), (1024, true)] {
+    for (port, is_allowed) in [(22, false), (80, true), (443, true), (1024, true)] {
         for mode in [PublishMode::Ingress, PublishMode::Host] {
             let spec = publishing(&format!("web{port}"), port, mode);
-            let made = make(&ci, spec.clone()).await;
-            assert_eq!(made.is_ok(), is_given, "{port}: {made:?}");
-            let service = match made {
+            let created = create_service(&ci, spec.clone()).await;
+            assert_eq!(created.is_ok(), is_allowed, "{port}: {created:?}");
+            let service = match created {
                 Ok(service) => service,
                 // What an admin has given stays.
-                Err(_) => make(&root, spec).await.unwrap(),
+                Err(_) => create_service(&root, spec).await.unwrap(),
             };
             let changed = ServiceSpec { priority: -1, ..service.spec.clone().unwrap() };
-            service::update(&ci, update_of(&service, changed)).await.unwrap();
+            service::update(&ci, update_request(&service, changed)).await.unwrap();
             service::remove(&ci, RemoveServiceRequest { service: service.id }).await.unwrap();
         }
     }
     let important = ServiceSpec { priority: 1, ..spec("important") };
-    assert!(make(&ci, important.clone()).await.is_err());
-    let service = make(&root, important.clone()).await.unwrap();
-    for (priority, is_given) in [(2, false), (1, true)] {
+    assert!(create_service(&ci, important.clone()).await.is_err());
+    let service = create_service(&root, important.clone()).await.unwrap();
+    for (priority, is_allowed) in [(2, false), (1, true)] {
         let mut spec = ServiceSpec { priority, ..important.clone() };
         spec.task.as_mut().unwrap().force_update = 1;
-        let updated = service::update(&ci, update_of(&service, spec)).await;
-        assert_eq!(updated.is_ok(), is_given, "{priority}");
+        let updated = service::update(&ci, update_request(&service, spec)).await;
+        assert_eq!(updated.is_ok(), is_allowed, "{priority}");
     }
 }
 
 #[tokio::test]
-async fn an_operator_takes_no_port_from_a_program_of_a_node() {
+async fn operator_cannot_publish_port_used_by_host_process() {
     let (root, ci) = contexts(&[]).await;
     let (host_ports, host_udp_ports) = (vec![443, 5432], vec![8125]);
     let description = NodeDescription { host_ports, host_udp_ports, ..NodeDescription::default() };
     let node = Node { id: "n1".into(), description: Some(description), ..Node::default() };
     root.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
-    for (port, protocol, is_given) in [
+    for (port, protocol, is_allowed) in [
         (443, Protocol::Tcp, false),
         (5432, Protocol::Tcp, false),
         (5433, Protocol::Tcp, true),
@@ -274,41 +278,38 @@ async fn an_operator_takes_no_port_from_a_program_of_a_node() {
     ] {
         let mut spec = publishing(&format!("web{port}"), port, PublishMode::Ingress);
         spec.endpoint.as_mut().unwrap().ports[0].set_protocol(protocol);
-        let made = make(&ci, spec).await;
-        assert_eq!(made.is_ok(), is_given, "{port} {protocol:?}: {made:?}");
+        let created = create_service(&ci, spec).await;
+        assert_eq!(created.is_ok(), is_allowed, "{port} {protocol:?}: {created:?}");
     }
-    make(&root, publishing("db", 5432, PublishMode::Ingress)).await.unwrap();
+    create_service(&root, publishing("db", 5432, PublishMode::Ingress)).await.unwrap();
 }
 
 #[tokio::test]
-async fn an_operator_cannot_try_what_a_secret_of_another_stack_is() {
+async fn operator_cannot_guess_secret_of_another_stack() {
     let (root, ci) = contexts(&["shop"]).await;
-    secret_of(&root, "pin", "bank").await.unwrap();
+    create_stack_secret(&root, "pin", "bank").await.unwrap();
     let stored = root.store.view().resolve::<Secret>("pin").unwrap().clone();
-    let mut refusals = Vec::new();
+    let mut errors = Vec::new();
     for guess in [&b"x"[..], b"y"] {
         let spec = SecretSpec { data: guess.to_vec(), ..stored.spec.clone().unwrap() };
         let secret_id = stored.id.clone();
         let update = UpdateSecretRequest { secret_id, version: None, spec: Some(spec) };
-        refusals.push(secret::update(&ci, update).await.unwrap_err().to_string());
+        errors.push(secret::update(&ci, update).await.unwrap_err().to_string());
     }
-    assert_eq!(refusals[0], refusals[1]);
-    assert_eq!(
-        refusals[0],
-        "secret pin belongs to stack bank: client ci may only change stack shop"
-    );
+    assert_eq!(errors[0], errors[1]);
+    assert_eq!(errors[0], "secret pin belongs to stack bank: client ci may only change stack shop");
 }
 
 #[tokio::test]
-async fn an_operator_does_not_change_the_way_into_the_cluster() {
+async fn operator_cannot_remove_ingress_network() {
     let (_, ci) = contexts(&[]).await;
     let remove = RemoveNetworkRequest { network: "ingress".into() };
-    let refused = network::remove(&ci, remove).await.unwrap_err();
-    assert!(matches!(refused, ApiError::Denied(_)), "{refused}");
+    let error = network::remove(&ci, remove).await.unwrap_err();
+    assert!(matches!(error, ApiError::Denied(_)), "{error}");
 }
 
 #[tokio::test]
-async fn only_admins_are_told_join_tokens() {
+async fn only_admins_receive_join_tokens() {
     let (root, mut ci) = contexts(&[]).await;
     root.write(|tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
@@ -317,9 +318,9 @@ async fn only_admins_are_told_join_tokens() {
     })
     .await
     .unwrap();
-    for (role, is_told) in [(ClientRole::Operator, false), (ClientRole::Admin, true)] {
+    for (role, is_visible) in [(ClientRole::Operator, false), (ClientRole::Admin, true)] {
         ci.client.as_mut().unwrap().role = role.into();
         let cluster = cluster::get(&ci, GetClusterRequest {}).await.unwrap().cluster.unwrap();
-        assert_eq!(cluster.root_ca.unwrap().join_tokens.is_some(), is_told, "{role:?}");
+        assert_eq!(cluster.root_ca.unwrap().join_tokens.is_some(), is_visible, "{role:?}");
     }
 }

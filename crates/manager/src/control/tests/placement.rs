@@ -2,7 +2,7 @@
 
 use tokio_util::sync::CancellationToken;
 
-use super::services::{make, spec, update_of};
+use super::services::{create_service, spec, update_request};
 use super::*;
 use crate::reconcile;
 
@@ -29,38 +29,38 @@ pub async fn with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
 
 /// A service whose tasks each reserve so much memory.
 fn reserving(name: &str, replicas: u64, memory_bytes: i64) -> ServiceSpec {
-    let mut wanted = spec(name);
-    wanted.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
-    let resources = wanted.task.get_or_insert_default().resources.get_or_insert_default();
+    let mut desired = spec(name);
+    desired.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
+    let resources = desired.task.get_or_insert_default().resources.get_or_insert_default();
     resources.reservations = Some(Resources { memory_bytes, ..Resources::default() });
-    wanted
+    desired
 }
 
-async fn ask(
+async fn simulate(
     context: &ControlContext,
     change: simulate_change_request::Change,
 ) -> SimulateChangeResponse {
     let before = context.store.view().version();
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
-    let answer = dry_run::simulate(context, request).await.unwrap();
+    let response = dry_run::simulate(context, request).await.unwrap();
     assert_eq!(context.store.view().version(), before, "it wrote something");
-    assert!(!answer.unfinished);
-    answer
+    assert!(!response.incomplete);
+    response
 }
 
-fn places(answer: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
-    let slots = answer.slots.iter();
+fn placements(response: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
+    let slots = response.slots.iter();
     slots.map(|s| (s.name.as_str(), s.node_before.as_str(), s.node_after.as_str())).collect()
 }
 
 /// As time goes by in the real swarm.
-pub async fn live(context: &ControlContext) {
+pub async fn converge(context: &ControlContext) {
     let (now, cancel) = (context.clock.now_nanos(), CancellationToken::new());
     assert!(reconcile::simulate(&context.store, now, &cancel).await.unwrap());
 }
 
 #[tokio::test]
-async fn a_cancelled_simulation_stops_before_it_comes_to_rest() {
+async fn canceled_simulation_stops_before_convergence() {
     let (store, cancel) = (swarm_raft_store::Store::standalone(), CancellationToken::new());
     assert!(reconcile::simulate(&store, 0, &cancel).await.unwrap());
     cancel.cancel();
@@ -68,71 +68,70 @@ async fn a_cancelled_simulation_stops_before_it_comes_to_rest() {
 }
 
 #[tokio::test]
-async fn a_service_that_is_not_made_shows_where_its_tasks_would_go_and_which_would_not_fit() {
+async fn dry_run_create_reports_placement() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
-    let wanted = reserving("web", 3, 60 << 20);
-    let request = CreateServiceRequest { spec: Some(wanted), ..CreateServiceRequest::default() };
-    let answer = ask(&context, Change::CreateService(request)).await;
+    let desired = reserving("web", 3, 60 << 20);
+    let request = CreateServiceRequest { spec: Some(desired), ..CreateServiceRequest::default() };
+    let response = simulate(&context, Change::CreateService(request)).await;
     let expected = [("web.1", "", "n1-host"), ("web.2", "", "n2-host"), ("web.3", "", "")];
-    assert_eq!(places(&answer), expected);
-    let why = "no suitable node (insufficient resources on 2 nodes)";
-    assert_eq!(answer.slots[2].reason, why);
+    assert_eq!(placements(&response), expected);
+    let expected = "no suitable node (insufficient resources on 2 nodes)";
+    assert_eq!(response.slots[2].reason, expected);
 }
 
 #[tokio::test]
-async fn what_the_door_refuses_it_also_refuses_when_it_is_only_asked() {
+async fn dry_run_applies_regular_validation() {
     let context = with_nodes(&[("n1", 0)]).await;
-    make(&context, spec("web")).await.unwrap();
+    create_service(&context, spec("web")).await.unwrap();
     let request = CreateServiceRequest { spec: Some(spec("web")), ..Default::default() };
     let change = Some(simulate_change_request::Change::CreateService(request));
-    let refused =
-        dry_run::simulate(&context, SimulateChangeRequest { change, validate_only: true })
-            .await
-            .unwrap_err();
-    assert_eq!(refused.to_string(), "service web already exists");
+    let error = dry_run::simulate(&context, SimulateChangeRequest { change, validate_only: true })
+        .await
+        .unwrap_err();
+    assert_eq!(error.to_string(), "service web already exists");
 }
 
 #[tokio::test]
-async fn an_update_shows_only_the_tasks_that_it_would_replace() {
+async fn dry_run_update_reports_only_changed_tasks() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
-    let made = make(&context, reserving("web", 2, 60 << 20)).await.unwrap();
-    live(&context).await;
-    let service: Service = context.written(&made.id).unwrap();
-    let more = update_of(&service, reserving("web", 3, 60 << 20));
-    let answer = ask(&context, Change::UpdateService(more)).await;
-    assert_eq!((places(&answer), answer.unchanged), (vec![("web.3", "", "")], 2));
-    let smaller = update_of(&service, reserving("web", 2, 10 << 20));
-    let answer = ask(&context, Change::UpdateService(smaller)).await;
-    assert_eq!((answer.slots.len(), answer.unchanged), (2, 0));
+    let created = create_service(&context, reserving("web", 2, 60 << 20)).await.unwrap();
+    converge(&context).await;
+    let service: Service = context.read_back(&created.id).unwrap();
+    let scale_up = update_request(&service, reserving("web", 3, 60 << 20));
+    let response = simulate(&context, Change::UpdateService(scale_up)).await;
+    assert_eq!((placements(&response), response.unchanged), (vec![("web.3", "", "")], 2));
+    let smaller = update_request(&service, reserving("web", 2, 10 << 20));
+    let response = simulate(&context, Change::UpdateService(smaller)).await;
+    assert_eq!((response.slots.len(), response.unchanged), (2, 0));
 }
 
 #[tokio::test]
-async fn a_lost_node_shows_where_its_tasks_would_go() {
+async fn dry_run_node_failure_reports_rescheduling() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 130 << 20), ("n2", 130 << 20)]).await;
-    make(&context, reserving("web", 4, 40 << 20)).await.unwrap();
-    let mut everywhere = spec("agent");
-    everywhere.mode = Some(service_spec::Mode::Global(GlobalMode {}));
-    make(&context, everywhere).await.unwrap();
+    create_service(&context, reserving("web", 4, 40 << 20)).await.unwrap();
+    let mut global = spec("agent");
+    global.mode = Some(service_spec::Mode::Global(GlobalMode {}));
+    create_service(&context, global).await.unwrap();
     // Its tasks have done their work on both nodes.
-    let work = ReplicatedJobMode { max_concurrent: 2, total_completions: 2 };
-    let mut done = spec("done");
-    done.mode = Some(service_spec::Mode::ReplicatedJob(work));
-    make(&context, done).await.unwrap();
-    live(&context).await;
-    let answer = ask(&context, Change::NodeDown("n1-host".into())).await;
-    let homes: Vec<&str> = answer.slots.iter().map(|s| s.node_after.as_str()).collect();
-    let reasons: Vec<&str> = answer.slots.iter().map(|s| s.reason.as_str()).collect();
-    assert_eq!(answer.slots.len(), 3, "{answer:?}");
-    assert_eq!(homes.iter().filter(|home| **home == "n2-host").count(), 1, "{answer:?}");
-    assert!(reasons.contains(&"it belongs to this node, and returns with it"), "{answer:?}");
-    assert!(reasons.iter().any(|why| why.starts_with("no suitable node")), "{answer:?}");
+    let job_mode = ReplicatedJobMode { max_concurrent: 2, total_completions: 2 };
+    let mut job = spec("done");
+    job.mode = Some(service_spec::Mode::ReplicatedJob(job_mode));
+    create_service(&context, job).await.unwrap();
+    converge(&context).await;
+    let response = simulate(&context, Change::NodeDown("n1-host".into())).await;
+    let targets: Vec<&str> = response.slots.iter().map(|s| s.node_after.as_str()).collect();
+    let reasons: Vec<&str> = response.slots.iter().map(|s| s.reason.as_str()).collect();
+    assert_eq!(response.slots.len(), 3, "{response:?}");
+    assert_eq!(targets.iter().filter(|target| **target == "n2-host").count(), 1, "{response:?}");
+    assert!(reasons.contains(&"it belongs to this node, and returns with it"), "{response:?}");
+    assert!(reasons.iter().any(|reason| reason.starts_with("no suitable node")), "{response:?}");
 }
 
 #[tokio::test]
-async fn changes_that_belong_together_are_tried_in_their_order_and_refused_as_a_whole() {
+async fn dry_run_batch_is_ordered_and_atomic() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 100 << 20)]).await;
     let wrapped = |change| SimulateChangeRequest { change: Some(change), validate_only: false };
@@ -145,22 +144,23 @@ async fn changes_that_belong_together_are_tried_in_their_order_and_refused_as_a_
     let web = CreateServiceRequest { spec: Some(web), ..Default::default() };
     let mut changes =
         vec![wrapped(Change::CreateNetwork(network)), wrapped(Change::CreateService(web))];
-    let answer = ask(&context, Change::All(SimulatedChanges { changes: changes.clone() })).await;
-    assert_eq!(places(&answer), [("web.1", "", "n1-host")]);
+    let response =
+        simulate(&context, Change::Batch(SimulatedChanges { changes: changes.clone() })).await;
+    assert_eq!(placements(&response), [("web.1", "", "n1-host")]);
     let mut job = spec("job");
     job.mode = Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default()));
     job.schedule = Some(Schedule { cron: "61 * * * *".into(), ..Schedule::default() });
     let job = CreateServiceRequest { spec: Some(job), ..Default::default() };
     changes.push(wrapped(Change::CreateService(job)));
-    let change = Some(Change::All(SimulatedChanges { changes }));
+    let change = Some(Change::Batch(SimulatedChanges { changes }));
     let request = SimulateChangeRequest { change, validate_only: true };
-    let refused = dry_run::simulate(&context, request).await.unwrap_err().to_string();
-    assert!(refused.starts_with("service job: invalid schedule \"61 * * * *\""), "{refused}");
+    let error = dry_run::simulate(&context, request).await.unwrap_err().to_string();
+    assert!(error.starts_with("service job: invalid schedule \"61 * * * *\""), "{error}");
     assert!(context.store.view().by_name::<Network>("front").is_none());
 }
 
 #[tokio::test]
-async fn without_a_majority_of_managers_the_tasks_of_a_lost_node_start_nowhere_else() {
+async fn quorum_loss_prevents_rescheduling() {
     use simulate_change_request::Change;
     for (managers, moves) in [(1, false), (2, false), (3, true)] {
         let context = with_nodes(&[("n1", 0), ("n2", 0), ("n3", 0)]).await;
@@ -172,115 +172,116 @@ async fn without_a_majority_of_managers_the_tasks_of_a_lost_node_start_nowhere_e
             };
             context.write(promote).await.unwrap();
         }
-        make(&context, reserving("web", 3, 0)).await.unwrap();
-        live(&context).await;
-        let answer = ask(&context, Change::NodeDown("n1-host".into())).await;
-        assert_eq!(answer.slots.len(), 1, "{answer:?}");
-        assert_eq!(!answer.slots[0].node_after.is_empty(), moves, "{managers}: {answer:?}");
-        assert_eq!(answer.slots[0].reason.starts_with("too few managers"), !moves);
+        create_service(&context, reserving("web", 3, 0)).await.unwrap();
+        converge(&context).await;
+        let response = simulate(&context, Change::NodeDown("n1-host".into())).await;
+        assert_eq!(response.slots.len(), 1, "{response:?}");
+        assert_eq!(!response.slots[0].node_after.is_empty(), moves, "{managers}: {response:?}");
+        assert_eq!(response.slots[0].reason.starts_with("too few managers"), !moves);
     }
 }
 
 #[tokio::test]
-async fn the_first_choice_of_a_task_that_writes_to_a_volume_is_where_it_is() {
+async fn ranks_node_with_volume_first() {
     let context = with_nodes(&[("n1", 0), ("n2", 0)]).await;
-    let mut wanted = spec("db");
+    let mut desired = spec("db");
     let mount = Mount { source: "data".into(), target: "/data".into(), ..Mount::default() };
-    wanted.task.as_mut().unwrap().container.as_mut().unwrap().mounts.push(mount);
-    make(&context, wanted).await.unwrap();
-    live(&context).await;
-    make(&context, reserving("web", 5, 0)).await.unwrap();
-    live(&context).await;
+    desired.task.as_mut().unwrap().container.as_mut().unwrap().mounts.push(mount);
+    create_service(&context, desired).await.unwrap();
+    converge(&context).await;
+    create_service(&context, reserving("web", 5, 0)).await.unwrap();
+    converge(&context).await;
     let request = ExplainPlacementRequest { reference: "db.1".into() };
-    let answer = dry_run::explain(&context, request).await.unwrap();
-    let verdicts: Vec<_> = answer
+    let response = dry_run::explain(&context, request).await.unwrap();
+    let fits: Vec<_> = response
         .nodes
         .iter()
-        .map(|n| (n.node_id == answer.tasks[0].node_id, n.home, n.choice))
+        .map(|n| (n.node_id == response.tasks[0].node_id, n.has_volumes, n.rank))
         .collect();
-    assert_eq!(verdicts, [(true, true, 1), (false, false, 2)]);
+    assert_eq!(fits, [(true, true, 1), (false, false, 2)]);
 }
 
 #[tokio::test]
-async fn a_service_without_tasks_says_why() {
+async fn explains_service_without_tasks() {
     let context = with_nodes(&[("n1", 0)]).await;
     let mode = |mode| ServiceSpec { mode: Some(mode), ..spec("web") };
     let job = service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default());
     let schedule = Some(Schedule { cron: "30 2 * * *".into(), ..Schedule::default() });
-    let mut picky = mode(service_spec::Mode::Global(GlobalMode {}));
-    let placement = picky.task.as_mut().unwrap().placement.get_or_insert_default();
+    let mut constrained = mode(service_spec::Mode::Global(GlobalMode {}));
+    let placement = constrained.task.as_mut().unwrap().placement.get_or_insert_default();
     placement.constraints = vec!["node.labels.disk==ssd".into()];
-    for (wanted, why) in [
+    for (desired, expected) in [
         (ServiceSpec { schedule, ..mode(job) }, "it runs next at 1970-01-13 02:30 UTC"),
-        (picky, "no node that takes tasks satisfies its constraints"),
+        (constrained, "no node that takes tasks satisfies its constraints"),
         (reserving("web", 0, 0), "it is to have 0 replicas"),
     ] {
-        let request = CreateServiceRequest { spec: Some(wanted.clone()), ..Default::default() };
+        let request = CreateServiceRequest { spec: Some(desired.clone()), ..Default::default() };
         let change = simulate_change_request::Change::CreateService(request);
-        assert_eq!(ask(&context, change).await.slots[0].reason, why);
-        let made = make(&context, wanted).await.unwrap();
+        assert_eq!(simulate(&context, change).await.slots[0].reason, expected);
+        let created = create_service(&context, desired).await.unwrap();
         let request = ExplainPlacementRequest { reference: "web".into() };
-        assert_eq!(dry_run::explain(&context, request).await.unwrap().idle, why);
-        service::remove(&context, RemoveServiceRequest { service: made.id }).await.unwrap();
+        assert_eq!(dry_run::explain(&context, request).await.unwrap().no_tasks_reason, expected);
+        service::remove(&context, RemoveServiceRequest { service: created.id }).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_task_that_waits_for_its_restart_says_why_the_one_before_it_failed() {
+async fn explains_last_failure_of_restarting_task() {
     let context = with_nodes(&[("n1", 0)]).await;
-    make(&context, reserving("web", 1, 0)).await.unwrap();
-    live(&context).await;
+    create_service(&context, reserving("web", 1, 0)).await.unwrap();
+    converge(&context).await;
     let first = context.store.view().all::<Task>().next().unwrap().clone();
     let status = |state: TaskState, err: &str| {
         Some(TaskStatus { state: state.into(), err: err.into(), ..TaskStatus::default() })
     };
     let waiting = status(TaskState::Ready, "");
-    let next = Task { id: "next".into(), status: waiting, crashes: 1, ..first.clone() };
+    let next =
+        Task { id: "next".into(), status: waiting, consecutive_failures: 1, ..first.clone() };
     let failed = Task { status: status(TaskState::Failed, "unhealthy container"), ..first };
     context.write(|tx| Ok(tx.update(failed.clone())?)).await.unwrap();
     context.write(|tx| Ok(tx.create(next.clone())?)).await.unwrap();
     let request = ExplainPlacementRequest { reference: "web".into() };
-    let answer = dry_run::explain(&context, request).await.unwrap();
-    assert_eq!(answer.last_failure, "unhealthy container");
+    let response = dry_run::explain(&context, request).await.unwrap();
+    assert_eq!(response.last_failure, "unhealthy container");
 }
 
 #[tokio::test]
-async fn a_task_is_explained_by_its_name_and_as_if_it_were_not_placed_yet() {
+async fn explains_task_by_name_as_if_unplaced() {
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 10 << 20)]).await;
-    make(&context, reserving("web", 1, 60 << 20)).await.unwrap();
-    live(&context).await;
-    let ask = async |reference: &str| {
+    create_service(&context, reserving("web", 1, 60 << 20)).await.unwrap();
+    converge(&context).await;
+    let explain = async |reference: &str| {
         let request = ExplainPlacementRequest { reference: reference.into() };
         dry_run::explain(&context, request).await
     };
-    let answer = ask("web.1").await.unwrap();
-    assert_eq!(answer.tasks[0].node_id, "n1");
-    let verdicts: Vec<_> = answer.nodes.iter().map(|n| (n.hostname.as_str(), n.choice)).collect();
-    assert_eq!(verdicts, [("n1-host", 1), ("n2-host", 0)]);
-    assert_eq!(answer.nodes[1].obstacles, ["60MiB memory wanted, 10MiB of 10MiB free"]);
-    assert!(answer.nodes.iter().all(|node| !node.home));
+    let response = explain("web.1").await.unwrap();
+    assert_eq!(response.tasks[0].node_id, "n1");
+    let fits: Vec<_> = response.nodes.iter().map(|n| (n.hostname.as_str(), n.rank)).collect();
+    assert_eq!(fits, [("n1-host", 1), ("n2-host", 0)]);
+    assert_eq!(response.nodes[1].failed_filters, ["60MiB memory wanted, 10MiB of 10MiB free"]);
+    assert!(response.nodes.iter().all(|node| !node.has_volumes));
     // One more of it would fit nowhere.
-    let answer = ask("web").await.unwrap();
-    assert!(answer.nodes.iter().all(|node| node.choice == 0));
-    for nobody in ["web.2", "other", "other.1"] {
-        let refused = ask(nobody).await.unwrap_err().to_string();
-        assert_eq!(refused, format!("no such task or service: {nobody}"));
+    let response = explain("web").await.unwrap();
+    assert!(response.nodes.iter().all(|node| node.rank == 0));
+    for reference in ["web.2", "other", "other.1"] {
+        let error = explain(reference).await.unwrap_err().to_string();
+        assert_eq!(error, format!("no such task or service: {reference}"));
     }
 }
 
 #[tokio::test]
-async fn a_global_service_is_to_have_a_task_on_every_node_whatever_became_of_the_last() {
+async fn global_desired_count_ignores_task_failures() {
     let context = with_nodes(&[("n1", 1 << 30), ("n2", 1 << 30)]).await;
-    let mut wanted = spec("agent");
-    wanted.mode = Some(service_spec::Mode::Global(GlobalMode {}));
-    let service = make(&context, wanted).await.unwrap();
+    let mut desired = spec("agent");
+    desired.mode = Some(service_spec::Mode::Global(GlobalMode {}));
+    let service = create_service(&context, desired).await.unwrap();
     let counts = || async {
         let request = GetServiceRequest { service: service.id.clone() };
         let counts = service::get(&context, request).await.unwrap().counts.unwrap();
         (counts.running, counts.desired)
     };
     assert_eq!(counts().await, (0, 2), "before there are any");
-    live(&context).await;
+    converge(&context).await;
     assert_eq!(counts().await, (2, 2));
     let tasks: Vec<Task> = context.store.view().tasks_of_service(&service.id).cloned().collect();
     for mut task in tasks {
@@ -291,19 +292,19 @@ async fn a_global_service_is_to_have_a_task_on_every_node_whatever_became_of_the
 }
 
 #[tokio::test]
-async fn what_no_node_has_is_told_and_not_refused() {
+async fn unsatisfiable_placement_only_warns() {
     let context = with_nodes(&[("n1", 1 << 30)]).await;
     let placed = |constraints: &[&str], spread: &str| {
-        let mut wanted = spec("web");
+        let mut desired = spec("web");
         let preference = PlacementPreference { spread: spread.into() };
-        wanted.task.as_mut().unwrap().placement = Some(Placement {
+        desired.task.as_mut().unwrap().placement = Some(Placement {
             constraints: constraints.iter().map(|c| (*c).to_owned()).collect(),
             preferences: if spread.is_empty() { vec![] } else { vec![preference] },
             ..Placement::default()
         });
-        wanted
+        desired
     };
-    for (constraints, spread, told) in [
+    for (constraints, spread, expected) in [
         (&["node.hostname==n1-host"][..], "", None),
         (&["node.labels.disk==ssd"], "", Some("satisfies the constraint node.labels.disk==ssd")),
         (
@@ -315,12 +316,14 @@ async fn what_no_node_has_is_told_and_not_refused() {
     ] {
         let request =
             CreateServiceRequest { spec: Some(placed(constraints, spread)), ..Default::default() };
-        let made = service::create(&context, request).await.unwrap();
-        match told {
-            Some(text) => assert!(made.warnings[0].contains(text), "{:?}", made.warnings),
-            None => assert!(made.warnings.is_empty(), "{:?}", made.warnings),
+        let created = service::create(&context, request).await.unwrap();
+        match expected {
+            Some(warning) => {
+                assert!(created.warnings[0].contains(warning), "{:?}", created.warnings)
+            }
+            None => assert!(created.warnings.is_empty(), "{:?}", created.warnings),
         }
-        let service = made.service.unwrap().id;
+        let service = created.service.unwrap().id;
         service::remove(&context, RemoveServiceRequest { service }).await.unwrap();
     }
 }

@@ -14,12 +14,15 @@ pub fn publishing(name: &str, published: u32, mode: PublishMode) -> ServiceSpec 
     ServiceSpec { endpoint: Some(endpoint), ..spec(name) }
 }
 
-pub async fn make(context: &ControlContext, spec: ServiceSpec) -> Result<Service, ApiError> {
+pub async fn create_service(
+    context: &ControlContext,
+    spec: ServiceSpec,
+) -> Result<Service, ApiError> {
     let request = CreateServiceRequest { spec: Some(spec), ..CreateServiceRequest::default() };
     Ok(service::create(context, request).await?.service.unwrap())
 }
 
-pub fn update_of(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
+pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
     UpdateServiceRequest {
         service_id: service.id.clone(),
         version: service.meta.as_ref().unwrap().version,
@@ -29,19 +32,19 @@ pub fn update_of(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
 }
 
 #[tokio::test]
-async fn a_retried_request_makes_one_service() {
+async fn retried_create_produces_one_service() {
     let context = context().await;
     let request = CreateServiceRequest { spec: Some(spec("web")), registry_auth: None };
-    let named = under_id(&context, "create_service", "r1");
-    let first = service::create(&named, request.clone()).await.unwrap();
-    let second = service::create(&named, request).await.unwrap();
+    let call = with_request_id(&context, "create_service", "r1");
+    let first = service::create(&call, request.clone()).await.unwrap();
+    let second = service::create(&call, request).await.unwrap();
     assert_eq!(first, second);
-    let refusal = make(&context, spec("web")).await.unwrap_err();
-    assert_eq!(refusal.to_string(), "service web already exists");
+    let error = create_service(&context, spec("web")).await.unwrap_err();
+    assert_eq!(error.to_string(), "service web already exists");
 }
 
 #[tokio::test]
-async fn ports_by_which_nodes_are_reached_are_not_published() {
+async fn rejects_ports_reserved_by_nodes() {
     let context = context().await;
     let node = Node {
         id: "n1".into(),
@@ -63,33 +66,33 @@ async fn ports_by_which_nodes_are_reached_are_not_published() {
         .await
         .unwrap();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
-        let refusal = make(&context, publishing("web", 2377, mode)).await.unwrap_err();
-        let wanted = "port 2377/tcp cannot be published: node n1 uses it for cluster traffic";
-        assert_eq!(refusal.to_string(), wanted);
-        let refusal = make(&context, publishing("web", 2376, mode)).await.unwrap_err();
-        let wanted = "port 2376/tcp cannot be published: node n1 uses it for client connections";
-        assert_eq!(refusal.to_string(), wanted);
+        let error = create_service(&context, publishing("web", 2377, mode)).await.unwrap_err();
+        let expected = "port 2377/tcp cannot be published: node n1 uses it for cluster traffic";
+        assert_eq!(error.to_string(), expected);
+        let error = create_service(&context, publishing("web", 2376, mode)).await.unwrap_err();
+        let expected = "port 2376/tcp cannot be published: node n1 uses it for client connections";
+        assert_eq!(error.to_string(), expected);
     }
     for (port, is_free) in [(4789, false), (4790, false), (4791, true), (2377, true)] {
         let mut spec = publishing(&format!("web{port}"), port, PublishMode::Ingress);
         spec.endpoint.as_mut().unwrap().ports[0].set_protocol(Protocol::Udp);
-        assert_eq!(make(&context, spec).await.is_ok(), is_free, "{port}/udp");
+        assert_eq!(create_service(&context, spec).await.is_ok(), is_free, "{port}/udp");
     }
 }
 
 #[tokio::test]
-async fn names_in_a_spec_become_ids() {
+async fn resolves_spec_names_to_ids() {
     let context = context().await;
-    let network = make_network(&context, "front", "").await.unwrap();
-    let secret = make_secret(&context, "password").await;
-    let mut wanted = spec("web");
-    let task = wanted.task.as_mut().unwrap();
+    let network = create_network(&context, "front", "").await.unwrap();
+    let secret = create_secret(&context, "password").await;
+    let mut desired = spec("web");
+    let task = desired.task.as_mut().unwrap();
     let attach =
         |target: &str| NetworkAttachmentConfig { target: target.into(), ..Default::default() };
     task.networks = vec![attach("front"), attach("bridge")];
     let reference = SecretReference { secret_name: "password".into(), ..Default::default() };
     task.container.as_mut().unwrap().secrets.push(reference);
-    let stored = make(&context, wanted.clone()).await.unwrap();
+    let stored = create_service(&context, desired.clone()).await.unwrap();
     let task = stored.spec.unwrap().task.unwrap();
     assert_eq!(task.networks[0].target, network.id);
     assert_eq!(task.networks[1].target, "bridge");
@@ -98,101 +101,102 @@ async fn names_in_a_spec_become_ids() {
     assert_eq!(reference.file.as_ref().unwrap().mode, 0o444);
 
     let request = RemoveSecretRequest { secret: "password".into() };
-    let refusal = secret::remove(&context, request).await.unwrap_err();
-    assert_eq!(refusal.to_string(), "secret 'password' is in use by the following service(s): web");
+    let error = secret::remove(&context, request).await.unwrap_err();
+    assert_eq!(error.to_string(), "secret 'password' is in use by the following service(s): web");
     let request = RemoveNetworkRequest { network: "front".into() };
-    let refusal = network::remove(&context, request).await.unwrap_err();
-    assert!(refusal.to_string().contains("service(s): web"), "{refusal}");
+    let error = network::remove(&context, request).await.unwrap_err();
+    assert!(error.to_string().contains("service(s): web"), "{error}");
 
-    wanted.task.as_mut().unwrap().networks = vec![attach("nowhere")];
-    let refusal = make(&context, wanted).await.unwrap_err();
-    assert_eq!(refusal.to_string(), "network nowhere not found");
+    desired.task.as_mut().unwrap().networks = vec![attach("nowhere")];
+    let error = create_service(&context, desired).await.unwrap_err();
+    assert_eq!(error.to_string(), "network nowhere not found");
 }
 
 #[tokio::test]
-async fn a_port_in_use_names_both_services() {
+async fn port_conflict_names_both_services() {
     let context = context().await;
-    make(&context, publishing("web", 8080, PublishMode::Ingress)).await.unwrap();
+    create_service(&context, publishing("web", 8080, PublishMode::Ingress)).await.unwrap();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
-        let refusal = make(&context, publishing("api", 8080, mode)).await.unwrap_err();
+        let error = create_service(&context, publishing("api", 8080, mode)).await.unwrap_err();
         assert_eq!(
-            refusal.to_string(),
+            error.to_string(),
             "port '8080' of service 'api' is already in use by service 'web' as an ingress port"
         );
     }
     // The scheduler keeps two host-published ports apart.
-    make(&context, publishing("a", 9000, PublishMode::Host)).await.unwrap();
-    make(&context, publishing("b", 9000, PublishMode::Host)).await.unwrap();
+    create_service(&context, publishing("a", 9000, PublishMode::Host)).await.unwrap();
+    create_service(&context, publishing("b", 9000, PublishMode::Host)).await.unwrap();
 }
 
 #[tokio::test]
-async fn an_update_keeps_the_previous_spec_and_a_rollback_swaps_them() {
+async fn rollback_swaps_current_and_previous_spec() {
     let context = context().await;
-    let first = make(&context, spec("web")).await.unwrap();
-    let mut wanted = first.spec.clone().unwrap();
-    wanted.task.as_mut().unwrap().container.as_mut().unwrap().image = "nginx:2".into();
-    let answer = service::update(&context, update_of(&first, wanted.clone())).await.unwrap();
-    let second = answer.service.unwrap();
+    let first = create_service(&context, spec("web")).await.unwrap();
+    let mut desired = first.spec.clone().unwrap();
+    desired.task.as_mut().unwrap().container.as_mut().unwrap().image = "nginx:2".into();
+    let response =
+        service::update(&context, update_request(&first, desired.clone())).await.unwrap();
+    let second = response.service.unwrap();
     assert_eq!(second.previous_spec, first.spec);
     assert_eq!(second.spec_version, first.version());
-    let mut rollback = update_of(&second, wanted.clone());
+    let mut rollback = update_request(&second, desired.clone());
     rollback.rollback = true;
     let third = service::update(&context, rollback).await.unwrap().service.unwrap();
     assert_eq!(
         (third.spec.clone(), third.previous_spec.clone()),
-        (first.spec.clone(), Some(wanted))
+        (first.spec.clone(), Some(desired))
     );
     assert_eq!(third.update_status.as_ref().unwrap().state(), UpdateState::RollbackStarted);
-    let refusal = service::update(&context, update_of(&first, spec("web"))).await.unwrap_err();
-    assert_eq!(Status::from(refusal).code(), tonic::Code::Aborted);
+    let error = service::update(&context, update_request(&first, spec("web"))).await.unwrap_err();
+    assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
 }
 
 #[tokio::test]
-async fn a_rollback_to_a_secret_that_was_removed_names_it() {
+async fn rollback_reports_removed_secret() {
     let context = context().await;
-    let secret = make_secret(&context, "password").await;
+    let secret = create_secret(&context, "password").await;
     let mut with_secret = spec("web");
     let container = with_secret.task.as_mut().unwrap().container.as_mut().unwrap();
     container.secrets =
         vec![SecretReference { secret_name: "password".into(), ..SecretReference::default() }];
-    let first = make(&context, with_secret).await.unwrap();
-    let answer = service::update(&context, update_of(&first, spec("web"))).await.unwrap();
+    let first = create_service(&context, with_secret).await.unwrap();
+    let response = service::update(&context, update_request(&first, spec("web"))).await.unwrap();
     let removal = RemoveSecretRequest { secret: "password".into() };
     secret::remove(&context, removal).await.unwrap();
-    let mut rollback = update_of(&answer.service.unwrap(), spec("web"));
+    let mut rollback = update_request(&response.service.unwrap(), spec("web"));
     rollback.rollback = true;
-    let refusal = service::update(&context, rollback).await.unwrap_err().to_string();
-    let wanted = format!("secret password ({}) was removed", secret.id);
-    assert!(refusal.starts_with(&wanted), "{refusal}");
+    let error = service::update(&context, rollback).await.unwrap_err().to_string();
+    let expected = format!("secret password ({}) was removed", secret.id);
+    assert!(error.starts_with(&expected), "{error}");
 }
 
 #[tokio::test]
-async fn scaling_keeps_the_spec_version_of_the_template() {
+async fn scaling_preserves_spec_version() {
     let context = context().await;
-    let first = make(&context, spec("web")).await.unwrap();
-    let mut wanted = first.spec.clone().unwrap();
-    wanted.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas: 5 }));
+    let first = create_service(&context, spec("web")).await.unwrap();
+    let mut desired = first.spec.clone().unwrap();
+    desired.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas: 5 }));
     let second =
-        service::update(&context, update_of(&first, wanted)).await.unwrap().service.unwrap();
+        service::update(&context, update_request(&first, desired)).await.unwrap().service.unwrap();
     assert_eq!(second.spec_version, first.spec_version);
 }
 
 #[tokio::test]
-async fn name_and_mode_of_a_service_never_change() {
+async fn service_name_and_mode_are_immutable() {
     let context = context().await;
-    let first = make(&context, spec("web")).await.unwrap();
-    let refusal = service::update(&context, update_of(&first, spec("api"))).await.unwrap_err();
-    assert!(refusal.to_string().contains("renaming services is not supported"), "{refusal}");
+    let first = create_service(&context, spec("web")).await.unwrap();
+    let error = service::update(&context, update_request(&first, spec("api"))).await.unwrap_err();
+    assert!(error.to_string().contains("renaming services is not supported"), "{error}");
     let mut global = spec("web");
     global.mode = Some(service_spec::Mode::Global(GlobalMode {}));
-    let refusal = service::update(&context, update_of(&first, global)).await.unwrap_err();
-    assert!(refusal.to_string().contains("service mode change is not allowed"), "{refusal}");
+    let error = service::update(&context, update_request(&first, global)).await.unwrap_err();
+    assert!(error.to_string().contains("service mode change is not allowed"), "{error}");
 }
 
 #[tokio::test]
-async fn a_removed_services_tasks_are_told_to_go_by_the_next_pass() {
+async fn reconciler_removes_tasks_of_removed_service() {
     let context = context().await;
-    let web = make(&context, spec("web")).await.unwrap();
+    let web = create_service(&context, spec("web")).await.unwrap();
     let task = Task {
         id: "t1".into(),
         service_id: web.id.clone(),
@@ -213,15 +217,15 @@ async fn a_removed_services_tasks_are_told_to_go_by_the_next_pass() {
 }
 
 #[tokio::test]
-async fn a_service_with_more_tasks_than_a_commit_holds_can_be_removed() {
+async fn removes_large_service_across_multiple_commits() {
     let context = context().await;
-    let web = make(&context, spec("web")).await.unwrap();
+    let web = create_service(&context, spec("web")).await.unwrap();
     let node = Node { id: "w1".into(), ..Node::default() };
     context.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
-    let text = "x".repeat(1 << 20);
+    let message = "x".repeat(1 << 20);
     for n in 0..6 {
         let state = TaskState::Running.into();
-        let status = TaskStatus { state, message: text.clone(), ..TaskStatus::default() };
+        let status = TaskStatus { state, message: message.clone(), ..TaskStatus::default() };
         let task = Task {
             id: format!("t{n}"),
             service_id: web.id.clone(),
@@ -233,33 +237,33 @@ async fn a_service_with_more_tasks_than_a_commit_holds_can_be_removed() {
     }
     service::remove(&context, RemoveServiceRequest { service: "web".into() }).await.unwrap();
     let mut passes = 0;
-    let stays = |t: &&Task| t.desired_state() < TaskState::Remove;
-    let left = || context.store.view().tasks_of_service(&web.id).filter(stays).count();
-    while left() > 0 {
+    let is_remaining = |t: &&Task| t.desired_state() < TaskState::Remove;
+    let remaining = || context.store.view().tasks_of_service(&web.id).filter(is_remaining).count();
+    while remaining() > 0 {
         let write = |tx: &mut Transaction| {
             let mut plan = crate::reconcile::decide(tx.view(), 0, &mut id::random_id);
             Ok(plan.apply(tx)?)
         };
         context.write(write).await.unwrap();
         passes += 1;
-        assert!(passes < 20, "{} tasks are left", left());
+        assert!(passes < 20, "{} tasks are left", remaining());
     }
     assert!(passes > 1, "they do not fit into one commit");
 }
 
 #[tokio::test]
-async fn what_a_running_update_may_return_to_is_in_use() {
+async fn rollback_target_keeps_objects_in_use() {
     let context = context().await;
-    let network = make_network(&context, "front", "").await.unwrap();
-    make_secret(&context, "password").await;
-    let mut wanted = spec("web");
-    let task = wanted.task.as_mut().unwrap();
+    let network = create_network(&context, "front", "").await.unwrap();
+    create_secret(&context, "password").await;
+    let mut desired = spec("web");
+    let task = desired.task.as_mut().unwrap();
     let target = network.id.clone();
     task.networks.push(NetworkAttachmentConfig { target, ..Default::default() });
     let reference = SecretReference { secret_name: "password".into(), ..Default::default() };
     task.container.as_mut().unwrap().secrets.push(reference);
-    let first = make(&context, wanted).await.unwrap();
-    service::update(&context, update_of(&first, spec("web"))).await.unwrap();
+    let first = create_service(&context, desired).await.unwrap();
+    service::update(&context, update_request(&first, spec("web"))).await.unwrap();
     let set = async |state: UpdateState| {
         context
             .write(|tx| {
@@ -275,10 +279,10 @@ async fn what_a_running_update_may_return_to_is_in_use() {
     let network = || RemoveNetworkRequest { network: "front".into() };
     for state in [UpdateState::Updating, UpdateState::UpdatePaused] {
         set(state).await;
-        let refusal = secret::remove(&context, secret()).await.unwrap_err();
-        assert!(refusal.to_string().contains("service(s): web"), "{refusal}");
-        let refusal = network::remove(&context, network()).await.unwrap_err();
-        assert!(refusal.to_string().contains("service(s): web"), "{refusal}");
+        let error = secret::remove(&context, secret()).await.unwrap_err();
+        assert!(error.to_string().contains("service(s): web"), "{error}");
+        let error = network::remove(&context, network()).await.unwrap_err();
+        assert!(error.to_string().contains("service(s): web"), "{error}");
     }
     set(UpdateState::UpdateCompleted).await;
     secret::remove(&context, secret()).await.unwrap();
@@ -286,27 +290,28 @@ async fn what_a_running_update_may_return_to_is_in_use() {
 }
 
 #[tokio::test]
-async fn services_change_their_ports_with_each_other_in_one_request_and_only_so() {
+async fn swapping_ports_requires_batch_update() {
     let context = context().await;
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let [blue, green] = [("blue", 8311), ("green", 8312)];
-        let blue = make(&context, publishing(blue.0, blue.1, mode)).await.unwrap();
-        let green = make(&context, publishing(green.0, green.1, mode)).await.unwrap();
-        super::placement::live(&context).await;
+        let blue = create_service(&context, publishing(blue.0, blue.1, mode)).await.unwrap();
+        let green = create_service(&context, publishing(green.0, green.1, mode)).await.unwrap();
+        super::placement::converge(&context).await;
         let updated =
             [(&blue, "blue", 8312), (&green, "green", 8311)].map(|(service, name, port)| {
                 UpdateServiceRequest {
                     version: None,
-                    ..update_of(service, publishing(name, port, mode))
+                    ..update_request(service, publishing(name, port, mode))
                 }
             });
         if mode == PublishMode::Ingress {
-            let refusal = service::update(&context, updated[0].clone()).await.unwrap_err();
-            assert!(refusal.to_string().contains("is already in use by service 'green'"));
+            let error = service::update(&context, updated[0].clone()).await.unwrap_err();
+            assert!(error.to_string().contains("is already in use by service 'green'"));
         }
-        let request = ChangeServicesRequest { updated: updated.to_vec(), ..Default::default() };
-        service::change(&context, request).await.unwrap();
-        super::placement::live(&context).await;
+        let request =
+            BatchUpdateServicesRequest { updates: updated.to_vec(), ..Default::default() };
+        service::batch_update(&context, request).await.unwrap();
+        super::placement::converge(&context).await;
         let ports = |id: &str| {
             let service = context.store.view().get::<Service>(id).cloned().unwrap();
             service.endpoint.unwrap().ports.iter().map(|p| p.published).collect::<Vec<_>>()
@@ -317,45 +322,45 @@ async fn services_change_their_ports_with_each_other_in_one_request_and_only_so(
             spec: Some(publishing("next", 8311, PublishMode::Ingress)),
             ..CreateServiceRequest::default()
         };
-        let request = ChangeServicesRequest {
-            removed: removed.to_vec(),
-            created: vec![created],
-            ..ChangeServicesRequest::default()
+        let request = BatchUpdateServicesRequest {
+            removals: removed.to_vec(),
+            creations: vec![created],
+            ..BatchUpdateServicesRequest::default()
         };
-        let next = service::change(&context, request).await.unwrap().services.remove(0);
+        let next = service::batch_update(&context, request).await.unwrap().services.remove(0);
         service::remove(&context, RemoveServiceRequest { service: next.id }).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_request_for_several_services_is_carried_out_as_a_whole_or_not_at_all() {
+async fn batch_update_is_atomic() {
     let context = context().await;
     let created = |name: &str, port| CreateServiceRequest {
         spec: Some(publishing(name, port, PublishMode::Ingress)),
         ..CreateServiceRequest::default()
     };
-    let request = ChangeServicesRequest {
-        created: vec![created("a", 80), created("b", 81), created("c", 80)],
-        ..ChangeServicesRequest::default()
+    let request = BatchUpdateServicesRequest {
+        creations: vec![created("a", 80), created("b", 81), created("c", 80)],
+        ..BatchUpdateServicesRequest::default()
     };
-    let refusal = service::change(&context, request).await.unwrap_err().to_string();
-    assert!(refusal.contains("port '80'") && refusal.contains("as an ingress port"), "{refusal}");
+    let error = service::batch_update(&context, request).await.unwrap_err().to_string();
+    assert!(error.contains("port '80'") && error.contains("as an ingress port"), "{error}");
     assert_eq!(context.store.view().count::<Service>(), 0);
 }
 
 #[tokio::test]
-async fn a_list_without_former_specs_has_all_the_rest() {
+async fn omit_history_preserves_other_fields() {
     let context = context().await;
-    let made = make(&context, spec("web")).await.unwrap();
+    let created = create_service(&context, spec("web")).await.unwrap();
     let mut changed = spec("web");
     changed.endpoint = publishing("web", 80, PublishMode::Ingress).endpoint;
-    service::update(&context, update_of(&made, changed)).await.unwrap();
-    let listed = async |without_history| {
-        let request = ListServicesRequest { without_history, ..ListServicesRequest::default() };
+    service::update(&context, update_request(&created, changed)).await.unwrap();
+    let listed = async |omit_history| {
+        let request = ListServicesRequest { omit_history, ..ListServicesRequest::default() };
         service::list(&context, request).await.unwrap()
     };
-    let (mut whole, brief) = (listed(false).await, listed(true).await);
-    assert_eq!(whole.services[0].history.len(), 1);
-    whole.services[0].history.clear();
-    assert_eq!(whole, brief);
+    let (mut full, brief) = (listed(false).await, listed(true).await);
+    assert_eq!(full.services[0].history.len(), 1);
+    full.services[0].history.clear();
+    assert_eq!(full, brief);
 }

@@ -3,16 +3,17 @@
 use swarm_api::audit_server::Audit as _;
 use swarm_api::control_server::Control as _;
 use swarm_api::{
-    ContainerStatus, Deed, Guest, HostGuestsRequest, HostGuestsResponse, IpamConfig, Network,
-    NodeRole, Platform, ReportDeedsRequest, TunnelKey, UpdateServiceRequest, id, level, time,
+    AuditEvent, ContainerAttachment, ContainerStatus, IpamConfig, Network, NodeRole, Platform,
+    ReportAuditEventsRequest, SyncAttachmentsRequest, SyncAttachmentsResponse, TunnelKey,
+    UpdateServiceRequest, feature_gate, id, time,
 };
 use tonic::transport::server::TcpConnectInfo;
 
 use super::*;
 use crate::audit::Recorder;
 use crate::control::Control;
+use crate::control::attachments::AttachmentService;
 use crate::control::audit::AuditService;
-use crate::control::guests::GuestService;
 use crate::reconcile::tests::{as_global, on_network, publish, template};
 
 mod property;
@@ -30,7 +31,7 @@ struct Fixture {
     world: World,
     term: Term,
     control: Control,
-    guests: GuestService,
+    attachments: AttachmentService,
     /// The sessions of the nodes, in the order of [`NODES`].
     agents: Vec<Agent>,
 }
@@ -41,8 +42,8 @@ fn honest(hostname: &str, address: &str) -> NodeDescription {
         data_path_addr: address.into(),
         listen_addr: format!("{address}:2377"),
         platform: Some(Platform::default()),
-        level: level::PRESENT,
-        tunnel_keys: vec![TunnelKey { public: vec![address.as_bytes()[8]; 32], epoch: 1 }],
+        feature_level: feature_gate::CURRENT_LEVEL,
+        tunnel_keys: vec![TunnelKey { public_key: vec![address.as_bytes()[8]; 32], epoch: 1 }],
         ..NodeDescription::default()
     }
 }
@@ -57,9 +58,14 @@ fn running_as(task_id: &str, container_id: String) -> TaskStatusUpdate {
     TaskStatusUpdate { task_id: task_id.into(), status: Some(status) }
 }
 
-fn container(number: usize, name: &str, network: &str) -> Guest {
+fn container(number: usize, name: &str, network: &str) -> ContainerAttachment {
     let (container_id, name) = (format!("{number:064x}"), name.into());
-    Guest { container_id, name, network_id: network.into(), ..Guest::default() }
+    ContainerAttachment {
+        container_id,
+        name,
+        network_id: network.into(),
+        ..ContainerAttachment::default()
+    }
 }
 
 impl Fixture {
@@ -68,7 +74,7 @@ impl Fixture {
         for (id, hostname, address) in NODES {
             world.edit::<Node>(id, |node| {
                 node.set_role(if id == MANAGER { NodeRole::Manager } else { NodeRole::Worker });
-                (node.joined_as, node.description) =
+                (node.join_hostname, node.description) =
                     (hostname.into(), Some(honest(hostname, address)));
             });
         }
@@ -83,15 +89,19 @@ impl Fixture {
             publish(spec, 80, 8080);
             template(spec).container.as_mut().unwrap().hostname = "{{.Node.Hostname}}".into();
         });
-        world.live_on();
+        world.converge();
         let store = world.store.clone();
         let control = Control::new(store.clone(), Managers::Standalone, clock());
-        let (term, guests) = (lead(&store), GuestService::new(store, clock()));
-        let mut fixture = Self { world, term, control, guests, agents: Vec::new() };
+        let (term, attachments) = (start_term(&store), AttachmentService::new(store, clock()));
+        let mut fixture = Self { world, term, control, attachments, agents: Vec::new() };
         for (id, hostname, address) in NODES {
             let agent = fixture.register(id, honest(hostname, address)).await.unwrap();
             let task = fixture.task_of(id);
-            fixture.term.tell(&agent, vec![running_as(&task, container_id(&task))]).await.unwrap();
+            fixture
+                .term
+                .send_updates(&agent, vec![running_as(&task, container_id(&task))])
+                .await
+                .unwrap();
             fixture.agents.push(agent);
         }
         fixture
@@ -99,8 +109,8 @@ impl Fixture {
 
     /// Opens a session from the node's real address.
     async fn register(&self, node: &str, description: NodeDescription) -> Result<Agent, Status> {
-        let (.., address) = NODES.iter().find(|known| known.0 == node).unwrap();
-        let mut request = from(node, SessionRequest { description: Some(description) });
+        let (.., address) = NODES.iter().find(|entry| entry.0 == node).unwrap();
+        let mut request = request_from(node, SessionRequest { description: Some(description) });
         let remote_addr = Some(format!("{address}:40000").parse().unwrap());
         request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
         let mut messages = self.term.dispatcher.session(request).await?.into_inner();
@@ -113,15 +123,22 @@ impl Fixture {
         self.world.store.view().tasks_of_node(node).next().unwrap().id.clone()
     }
 
-    async fn attach(&self, node: &str, guests: Vec<Guest>) -> HostGuestsResponse {
-        let replaces = self.world.get_node(node).guests_edition;
-        self.guests.host(node, HostGuestsRequest { replaces, guests }).await.unwrap()
+    async fn attach(
+        &self,
+        node: &str,
+        attachments: Vec<ContainerAttachment>,
+    ) -> SyncAttachmentsResponse {
+        let base_version = self.world.get_node(node).attachments_version;
+        self.attachments
+            .sync(node, SyncAttachmentsRequest { base_version, attachments })
+            .await
+            .unwrap()
     }
 
     /// Returns the node that `exec` into `reference` is sent to.
     fn exec_target(&self, reference: &str) -> Result<String, String> {
         let view = self.world.store.view();
-        let task = crate::control::engines::meant(&view, reference);
+        let task = crate::control::node_proxy::resolve_task(&view, reference);
         task.map(|task| task.node_id.clone()).map_err(|error| error.to_string())
     }
 
@@ -139,7 +156,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_s_ports_do_not_block_service_updates() {
+async fn worker_ports_do_not_block_service_updates() {
     let fixture = Fixture::new().await;
     let claim = NodeDescription {
         client_ports: vec![8080, 443],
@@ -160,19 +177,23 @@ async fn a_worker_s_ports_do_not_block_service_updates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_cannot_claim_the_container_id_of_another_task() {
+async fn worker_cannot_claim_foreign_container_id() {
     let fixture = Fixture::new().await;
-    let (own, stolen) = (fixture.task_of(ATTACKER), container_id(&fixture.task_of(VICTIM)));
-    assert_eq!(fixture.exec_target(&container_id(&own)).unwrap(), ATTACKER);
+    let (task_id, stolen) = (fixture.task_of(ATTACKER), container_id(&fixture.task_of(VICTIM)));
+    assert_eq!(fixture.exec_target(&container_id(&task_id)).unwrap(), ATTACKER);
     for claim in [stolen.clone(), format!("{:f<64}", id::short(&stolen))] {
-        fixture.term.tell(&fixture.agents[0], vec![running_as(&own, claim)]).await.unwrap();
+        fixture
+            .term
+            .send_updates(&fixture.agents[0], vec![running_as(&task_id, claim)])
+            .await
+            .unwrap();
         assert_eq!(fixture.exec_target(&stolen).unwrap(), VICTIM);
         assert_eq!(fixture.exec_target(id::short(&stolen)).unwrap(), VICTIM);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_cannot_take_a_node_s_name_or_id_prefix() {
+async fn worker_cannot_claim_node_name_or_id() {
     let fixture = Fixture::new().await;
     for name in ["m1", "manager0"] {
         let _session = fixture.register(ATTACKER, honest(name, "192.0.2.3")).await.unwrap();
@@ -182,69 +203,78 @@ async fn a_worker_cannot_take_a_node_s_name_or_id_prefix() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_cannot_fill_or_keep_growing_a_network() {
+async fn worker_cannot_exhaust_or_expand_network() {
     let fixture = Fixture::new().await;
     // 29 usable addresses, one of which the node takes; and 254 in a network that would grow.
     for (network, limit) in [("fixed", 14), ("app", 127)] {
         let many = || (0..600).map(|number| container(number, "c", network)).collect();
         for _ in 0..2 {
             let response = fixture.attach(ATTACKER, many()).await;
-            assert_eq!(response.guests.len(), limit, "{network}");
-            assert!(response.refused[0].reason.contains("at most half"));
+            assert_eq!(response.attachments.len(), limit, "{network}");
+            assert!(response.rejected[0].reason.contains("at most half"));
         }
-        assert_eq!(fixture.attach(VICTIM, vec![container(0, "db", network)]).await.refused, []);
+        assert_eq!(fixture.attach(VICTIM, vec![container(0, "db", network)]).await.rejected, []);
         assert!(
-            fixture.world.store.view().get::<Network>(network).unwrap().more_subnets.is_empty()
+            fixture.world.store.view().get::<Network>(network).unwrap().extra_subnets.is_empty()
         );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_cannot_backdate_a_name_or_use_a_dotted_alias() {
+async fn worker_cannot_backdate_names_or_use_dotted_aliases() {
     let fixture = Fixture::new().await;
     fixture.attach(ATTACKER, vec![container(1, "early", "app")]).await;
-    let victim = fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.guests;
-    let renamed = Guest { claimed_at: 1, ..container(1, "db", "app") };
-    let attacker = fixture.attach(ATTACKER, vec![renamed]).await.guests;
+    let victim = fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.attachments;
+    let renamed = ContainerAttachment { claimed_at: 1, ..container(1, "db", "app") };
+    let attacker = fixture.attach(ATTACKER, vec![renamed]).await.attachments;
     assert!(attacker[0].claimed_at > victim[0].claimed_at);
-    assert_eq!(fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.guests, victim);
-    let dotted =
-        vec![Guest { aliases: vec!["api.example.com".into()], ..container(3, "c", "app") }];
-    let refused = fixture.attach(ATTACKER, dotted.clone()).await.refused;
-    assert_eq!(Code::from(refused[0].code), Code::PermissionDenied);
-    assert_eq!(fixture.attach(MANAGER, dotted).await.refused, []);
+    assert_eq!(fixture.attach(VICTIM, vec![container(2, "db", "app")]).await.attachments, victim);
+    let dotted = vec![ContainerAttachment {
+        aliases: vec!["api.example.com".into()],
+        ..container(3, "c", "app")
+    }];
+    let rejected = fixture.attach(ATTACKER, dotted.clone()).await.rejected;
+    assert_eq!(Code::from(rejected[0].code), Code::PermissionDenied);
+    assert_eq!(fixture.attach(MANAGER, dotted).await.rejected, []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_s_audit_events_are_attributed_to_it_and_cannot_fill_the_queue() {
+async fn worker_audit_events_are_attributed_and_bounded() {
     let fixture = Fixture::new().await;
     let _session = fixture.register(ATTACKER, honest("m1", "192.0.2.3")).await.unwrap();
     let (store, recorder) = (fixture.world.store.clone(), Recorder::default());
     let managers = Managers::Standalone;
     let service = AuditService { store, managers, recorder: recorder.clone(), clock: clock() };
-    let forged = |number: usize| Deed {
-        at: Some(time::from_nanos(i64::MAX)),
+    let forged = |number: usize| AuditEvent {
+        timestamp: Some(time::from_nanos(i64::MAX)),
         user: "root@m1".into(),
         node: "m1".into(),
         reported_by: VICTIM.into(),
         object: number.to_string(),
         outcome: "x".repeat(10_000),
-        ..Deed::default()
+        ..AuditEvent::default()
     };
     let report = async |node: &str, count: usize| {
-        let report = ReportDeedsRequest { deeds: (0..count).map(forged).collect(), lost: u64::MAX };
-        service.report_deeds(from(node, report)).await.map(drop).map_err(|status| status.code())
+        let report = ReportAuditEventsRequest {
+            events: (0..count).map(forged).collect(),
+            dropped: u64::MAX,
+        };
+        service
+            .report_audit_events(request_from(node, report))
+            .await
+            .map(drop)
+            .map_err(|status| status.code())
     };
     assert_eq!(report(ATTACKER, 257).await, Err(Code::InvalidArgument));
     assert_eq!(report(ATTACKER, 200).await, Ok(()));
     assert_eq!(report(ATTACKER, 200).await, Err(Code::ResourceExhausted));
     assert_eq!(report(VICTIM, 1).await, Ok(()));
-    let (events, lost) = recorder.take();
-    assert_eq!((events.len(), lost), (203, 0));
+    let (events, dropped) = recorder.take_batch();
+    assert_eq!((events.len(), dropped), (203, 0));
     for event in &events[..201] {
         assert_eq!([&*event.node, &*event.reported_by], [ATTACKER; 2]);
         assert_eq!(event.user, format!("root@{ATTACKER}"));
-        assert!(event.outcome.len() <= 400 && event.at.unwrap().seconds < 2000);
+        assert!(event.outcome.len() <= 400 && event.timestamp.unwrap().seconds < 2000);
     }
     assert_eq!(events[201].node, "w1");
 }

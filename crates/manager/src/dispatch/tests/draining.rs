@@ -10,16 +10,16 @@ use crate::reconcile::tests::publish;
 fn world() -> World {
     let mut world = World::new(&["a"]);
     world.service("web", 1, |spec| publish(spec, 80, 8080));
-    world.live_on();
+    world.converge();
     world.node("b");
-    world.rest();
+    world.run_passes();
     world
 }
 
 impl Term {
     async fn apply(&self, agent: &Agent, version: u64) {
         let session_id = agent.session.clone();
-        let request = from(&agent.node, NetworksAppliedRequest { session_id, version });
+        let request = request_from(&agent.node, NetworksAppliedRequest { session_id, version });
         self.dispatcher.networks_applied(request).await.unwrap();
     }
 
@@ -29,14 +29,14 @@ impl Term {
             service_id: "web".into(),
             network_ids: vec![network.into()],
         };
-        self.dispatcher.await_drained(from(&agent.node, request)).await.map(drop)
+        self.dispatcher.await_drained(request_from(&agent.node, request)).await.map(drop)
     }
 }
 
 /// Version of the newest message.
 async fn read(stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>) -> u64 {
     let mut version = stream.next().await.unwrap().unwrap().results_in;
-    seconds(0.1).await;
+    sleep_secs(0.1).await;
     while let Some(Some(Ok(message))) = stream.next().now_or_never() {
         version = message.results_in;
     }
@@ -44,9 +44,9 @@ async fn read(stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>) -
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_is_drained_when_every_node_has_applied_that_it_is_to_stop() {
+async fn drain_waits_for_all_nodes_to_apply() {
     let world = world();
-    let term = lead(&world.store);
+    let term = start_term(&world.store);
     let (a, b) = (term.open("a").await, term.open("b").await);
     let (mut to_a, mut to_b) = (term.assignments(&a).await, term.assignments(&b).await);
     term.apply(&a, read(&mut to_a).await).await;
@@ -55,18 +55,18 @@ async fn a_task_is_drained_when_every_node_has_applied_that_it_is_to_stop() {
     term.drained(&a, "ingress").await.unwrap();
     let task = world.store.view().tasks_of_service("web").next().unwrap().id.clone();
     world.edit::<Task>(&task, |t| t.set_desired_state(TaskState::Shutdown));
-    let begun = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     let waiting = async {
         term.drained(&a, "ingress").await.unwrap();
-        begun.elapsed()
+        start.elapsed()
     };
     let applying = async {
         term.apply(&a, read(&mut to_a).await).await;
         let version = read(&mut to_b).await;
-        seconds(1.0).await;
+        sleep_secs(1.0).await;
         // An earlier version is no word about this change.
         term.apply(&b, version - 1).await;
-        seconds(1.0).await;
+        sleep_secs(1.0).await;
         term.apply(&b, version).await;
     };
     let (waited, ()) = tokio::join!(waiting, applying);
@@ -74,9 +74,9 @@ async fn a_task_is_drained_when_every_node_has_applied_that_it_is_to_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_gone_or_elsewhere_is_not_waited_for() {
+async fn drain_skips_down_and_unrelated_nodes() {
     let world = world();
-    let term = lead(&world.store);
+    let term = start_term(&world.store);
     let (a, b) = (term.open("a").await, term.open("b").await);
     let (mut to_a, _to_b) = (term.assignments(&a).await, term.assignments(&b).await);
     term.apply(&a, read(&mut to_a).await).await;
@@ -84,11 +84,11 @@ async fn a_node_that_is_gone_or_elsewhere_is_not_waited_for() {
     term.drained(&a, "elsewhere").await.unwrap();
     let beat = async |other: Option<&Agent>| loop {
         term.apply(&a, u64::MAX).await;
-        term.beat(&a).await.unwrap();
+        term.heartbeat(&a).await.unwrap();
         if let Some(other) = other {
-            term.beat(other).await.unwrap();
+            term.heartbeat(other).await.unwrap();
         }
-        seconds(1.0).await;
+        sleep_secs(1.0).await;
     };
     tokio::select! {
         drained = term.drained(&a, "ingress") => drained.unwrap(),
@@ -98,10 +98,10 @@ async fn a_node_that_is_gone_or_elsewhere_is_not_waited_for() {
     let silent = term.open("b").await;
     let _never_applied = term.assignments(&silent).await;
     let beating = async {
-        seconds(1.0).await;
-        let again = term.open("b").await;
-        let _never_applied = term.assignments(&again).await;
-        beat(Some(&again)).await;
+        sleep_secs(1.0).await;
+        let reconnected = term.open("b").await;
+        let _never_applied = term.assignments(&reconnected).await;
+        beat(Some(&reconnected)).await;
     };
     tokio::select! {
         late = term.drained(&a, "ingress") => {
@@ -113,28 +113,28 @@ async fn a_node_that_is_gone_or_elsewhere_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_yet_to_find_the_leader_is_waited_for_until_it_is_down() {
+async fn drain_waits_for_sessionless_node_until_down() {
     let world = world();
-    let term = lead(&world.store);
+    let term = start_term(&world.store);
     let a = term.open("a").await;
     let mut to_a = term.assignments(&a).await;
     term.apply(&a, read(&mut to_a).await).await;
-    let begun = tokio::time::Instant::now();
-    let coming = async {
-        seconds(2.0).await;
+    let start = tokio::time::Instant::now();
+    let connecting = async {
+        sleep_secs(2.0).await;
         let b = term.open("b").await;
         let mut to_b = term.assignments(&b).await;
         term.apply(&b, read(&mut to_b).await).await;
     };
-    let (drained, ()) = tokio::join!(term.drained(&a, "ingress"), coming);
+    let (drained, ()) = tokio::join!(term.drained(&a, "ingress"), connecting);
     drained.unwrap();
-    assert!(begun.elapsed() >= Duration::from_secs(2), "{:?}", begun.elapsed());
+    assert!(start.elapsed() >= Duration::from_secs(2), "{:?}", start.elapsed());
     world.set_state("b", NodeState::NodeDown);
-    let term = lead(&world.store);
+    let term = start_term(&world.store);
     let a = term.open("a").await;
     let mut to_a = term.assignments(&a).await;
     term.apply(&a, read(&mut to_a).await).await;
-    let begun = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     term.drained(&a, "ingress").await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
 }

@@ -1,7 +1,7 @@
 //! The rule of every RPC: its permitted callers, and whether it is audited. A call without a rule is rejected, so a new RPC
 //! cannot be used until both are decided.
 
-use super::Audience::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
+use super::RequiredRole::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
 use Effect::{Audited, AuditedFirst, Protocol, ReadOnly, Tunnel};
 
 /// The effect of a call, which determines whether it is audited. The audit action is the method name in snake case.
@@ -20,38 +20,38 @@ pub enum Effect {
 }
 
 /// A service, some of its methods, their permitted callers, and their effect.
-type Rule = (&'static str, &'static str, Audience, Effect);
+type Rule = (&'static str, &'static str, RequiredRole, Effect);
 
 const RULES: &[Rule] = &[
-    ("Control", LOOKING, Viewers, ReadOnly),
+    ("Control", READ, Viewers, ReadOnly),
     ("Control", "SimulateChange", Operators, ReadOnly),
-    ("Control", DEPLOYING, Operators, Audited),
-    ("Control", RULING, Admins, Audited),
+    ("Control", DEPLOY, Operators, Audited),
+    ("Control", ADMIN, Admins, Audited),
     ("Snapshots", "SaveSnapshot", Admins, Audited),
-    ("Examination", "ExamineNetworks", Viewers, ReadOnly),
+    ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
     ("Watch", "Watch", Viewers, ReadOnly),
-    ("Audit", "ListDeeds", Admins, ReadOnly),
-    ("Audit", "ReportDeeds", Nodes, Protocol),
+    ("Audit", "ListAuditEvents", Admins, ReadOnly),
+    ("Audit", "ReportAuditEvents", Nodes, Protocol),
     ("Usage", "GetUsage", Viewers, ReadOnly),
     ("Logs", "SubscribeLogs", Viewers, ReadOnly),
     // What a client may do there is for the node to see: the call carries requests to its engine.
-    ("Engines", "ConnectEngine", Viewers, Tunnel),
-    ("Engines", "FindTaskContainer", Viewers, ReadOnly),
+    ("EngineProxy", "ConnectEngine", Viewers, Tunnel),
+    ("EngineProxy", "FindTaskContainer", Viewers, ReadOnly),
     ("NodeCa", "GetRootCa", Anyone, ReadOnly),
     ("NodeCa", "IssueCertificate", Anyone, Audited),
     ("NodeCa", "RenewCertificate IssueApiCertificate", Nodes, Protocol),
     // The certificate has expired: the request itself proves who sends it.
     ("NodeRecovery", "RecoverCertificate", Anyone, Protocol),
     ("Dispatcher", DISPATCHER, Nodes, Protocol),
-    ("Guests", "HostGuests", Nodes, Protocol),
+    ("Attachments", "SyncAttachments", Nodes, Protocol),
     ("ImageAuthorization", "AuthorizeImage", Nodes, Protocol),
     ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
     ("Raft", "Append Vote InstallSnapshot TransferLeader", Peers, Protocol),
     // The joiner has just been promoted, which this manager may not have heard yet.
     ("RaftMembership", "Join", Peers, Protocol),
     ("RaftMembership", "Leave", Admins, Audited),
-    ("Whereabouts", "Announce", Nodes, Protocol),
-    ("Peer", "FindImage FetchBlob DiagnoseNode FindNetwork", Nodes, ReadOnly),
+    ("ManagerDiscovery", "Announce", Nodes, Protocol),
+    ("Peer", "FindImage FetchBlob DiagnoseNode ProbeNetwork", Nodes, ReadOnly),
     ("NodeEngine", "ConnectEngine", Viewers, Tunnel),
     ("NodeControl", "Info Diagnose", Viewers, ReadOnly),
     ("NodeControl", "ListSnapshots", Admins, ReadOnly),
@@ -59,28 +59,28 @@ const RULES: &[Rule] = &[
     ("NodeControl", "Init Join SetManagers Unlock", Host, Audited),
     ("NodeControl", "Leave", Host, AuditedFirst),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
-    ("Images", "JoinImages", Admins, Audited),
+    ("Images", "CreateManifestList", Admins, Audited),
     ("Volumes", "ListVolumes", Viewers, ReadOnly),
     ("Volumes", "CreateVolume RemoveVolume", Admins, Audited),
 ];
 
-const LOOKING: &str = "\
+const READ: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
     ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
     ListStackQuotas";
 /// What these may change is only known with the objects: see `control::operator`.
-const DEPLOYING: &str = "\
-    CreateService UpdateService RemoveService ChangeServices ConnectTask DisconnectTask \
+const DEPLOY: &str = "\
+    CreateService UpdateService RemoveService BatchUpdateServices ConnectTask DisconnectTask \
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
     RemoveSecret CreateConfig UpdateConfig RemoveConfig";
-const RULING: &str = "\
+const ADMIN: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
     GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota";
 const DISPATCHER: &str =
     "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained";
 
 /// Who the call at `path` (`/swarm.v1.SERVICE/METHOD`) is for; `None` if there is no such call.
-pub fn audience(path: &str) -> Option<Audience> {
+pub fn required_role(path: &str) -> Option<RequiredRole> {
     rule(path).map(|rule| rule.2)
 }
 
@@ -91,5 +91,5 @@ pub fn effect(path: &str) -> Option<Effect> {
 
 fn rule(path: &str) -> Option<&'static Rule> {
     let (service, call) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
-    RULES.iter().find(|rule| rule.0 == service && rule.1.split(' ').any(|known| known == call))
+    RULES.iter().find(|rule| rule.0 == service && rule.1.split(' ').any(|method| method == call))
 }

@@ -14,7 +14,7 @@ use super::signer::Signer;
 use crate::error::ApiError;
 
 /// A host has fewer names and addresses that clients use.
-const NAMES_MAX: usize = 64;
+const MAX_NAMES: usize = 64;
 
 /// Signs a certificate for node `node_id`, whose request came from `remote`. Names that it may not have are left out.
 pub fn issue(
@@ -24,18 +24,19 @@ pub fn issue(
     request: IssueApiCertificateRequest,
     now: SystemTime,
 ) -> Result<IssueApiCertificateResponse, ApiError> {
-    let cluster = view.cluster().ok_or_else(ApiError::preparing)?;
+    let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
     let node = member(view, node_id)?;
-    let allowed = request.names.into_iter().filter(|name| may_have(view, node, remote, name));
-    let names: Vec<String> = allowed.take(NAMES_MAX).collect();
-    let signer = Signer::of(cluster)?;
+    let allowed =
+        request.names.into_iter().filter(|name| is_name_allowed(view, node, remote, name));
+    let names: Vec<String> = allowed.take(MAX_NAMES).collect();
+    let signer = Signer::new(cluster)?;
     let certificate_pem = signer.sign_for_api(&request.csr_der, node_id, names.clone(), now)?;
     Ok(IssueApiCertificateResponse { certificate_pem, names })
 }
 
-fn may_have(view: &View, node: &Node, remote: Option<IpAddr>, name: &str) -> bool {
+fn is_name_allowed(view: &View, node: &Node, remote: Option<IpAddr>, name: &str) -> bool {
     let address = name.parse::<IpAddr>().ok().map(|address| address.to_canonical());
-    if address.is_none() && name::hostname(name).is_err() {
+    if address.is_none() && name::validate_hostname(name).is_err() {
         return false;
     }
     let is_loopback = name == "localhost" || address.is_some_and(|address| address.is_loopback());
@@ -56,7 +57,10 @@ fn is_reached_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
     let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
     let mut names = configured.map(String::as_str).chain([manager.hostname()]);
     match address {
-        Some(address) => manager.is_at(address) || names.any(|own| own.parse() == Ok(address)),
-        None => names.any(|own| own.trim_end_matches('.').eq_ignore_ascii_case(name)),
+        Some(address) => {
+            manager.has_address(address)
+                || names.any(|known_name| known_name.parse() == Ok(address))
+        }
+        None => names.any(|known_name| known_name.trim_end_matches('.').eq_ignore_ascii_case(name)),
     }
 }

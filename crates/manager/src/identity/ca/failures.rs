@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 /// Failures that are allowed per window, enough for typing errors.
-const ALLOWED: u32 = 30;
+const MAX_FAILURES: u32 = 30;
 const WINDOW: Duration = Duration::from_secs(60);
 
 /// Failures in the present window.
@@ -15,15 +15,15 @@ pub struct FailureLimit {
 
 impl FailureLimit {
     /// Counts one more failure; tells whether it is within the limit.
-    pub fn count(&mut self, now: SystemTime) -> bool {
-        let running = self
+    pub fn record(&mut self, now: SystemTime) -> bool {
+        let in_window = self
             .since
-            .is_some_and(|since| now.duration_since(since).is_ok_and(|passed| passed < WINDOW));
-        if !running {
+            .is_some_and(|since| now.duration_since(since).is_ok_and(|elapsed| elapsed < WINDOW));
+        if !in_window {
             *self = Self { since: Some(now), count: 0 };
         }
         self.count = self.count.saturating_add(1);
-        self.count <= ALLOWED
+        self.count <= MAX_FAILURES
     }
 }
 
@@ -32,11 +32,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn too_many_failures_are_refused_until_the_window_has_passed() {
+    fn limits_failures_per_window() {
         let mut limit = FailureLimit::default();
         let start = SystemTime::UNIX_EPOCH;
-        assert!((0..ALLOWED).all(|_| limit.count(start)));
-        assert!(!limit.count(start));
-        assert!(limit.count(start + WINDOW));
+        assert!((0..MAX_FAILURES).all(|_| limit.record(start)));
+        assert!(!limit.record(start));
+        assert!(limit.record(start + WINDOW));
     }
 }

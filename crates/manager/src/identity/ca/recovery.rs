@@ -8,16 +8,19 @@ use swarm_api::*;
 use swarm_ca::check_recovery;
 use tonic::{Request, Response, Status};
 
-use super::{Issued, NodeCa, renewed, trusted_roots};
+use super::{IssuedCertificate, NodeCa, issue_for_member, trusted_roots};
 use crate::error::ApiError;
 use crate::identity::authorize::is_removed;
 
 impl NodeCa {
-    pub(super) fn recover(&self, request: &RecoverCertificateRequest) -> Result<Issued, ApiError> {
+    pub(super) fn recover(
+        &self,
+        request: &RecoverCertificateRequest,
+    ) -> Result<IssuedCertificate, ApiError> {
         let now = self.clock.now();
         let view = self.store.view();
-        let cluster = view.cluster().ok_or_else(ApiError::preparing)?;
-        let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::preparing)?;
+        let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+        let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
         let claim = check_recovery(
             &request.certificate_pem,
             &request.csr_der,
@@ -26,7 +29,7 @@ impl NodeCa {
             &cluster.id,
         );
         let claim = claim.map_err(|error| {
-            self.refuse(now, ApiError::Denied(format!("no new certificate: {error}")))
+            self.record_failure(now, ApiError::Denied(format!("no new certificate: {error}")))
         })?;
         let node_id = claim.node_id;
         if is_removed(&view, &node_id) {
@@ -35,13 +38,13 @@ impl NodeCa {
         let tls =
             view.get::<Node>(&node_id).and_then(|node| node.description.as_ref()?.tls.as_ref());
         if tls.is_some_and(|tls| claim.not_before < tls.not_before) {
-            let text = format!(
+            let message = format!(
                 "no new certificate: node {node_id} has had a newer one than this; if it has lost \
                  that, join it again"
             );
-            return Err(self.refuse(now, ApiError::Denied(text)));
+            return Err(self.record_failure(now, ApiError::Denied(message)));
         }
-        let issued = renewed(&view, cluster, &node_id, &request.csr_der, now)?;
+        let issued = issue_for_member(&view, cluster, &node_id, &request.csr_der, now)?;
         tracing::info!(node = node_id, "replaced an expired certificate");
         Ok(issued)
     }

@@ -19,8 +19,8 @@ pub struct Signer<'a> {
 
 impl<'a> Signer<'a> {
     /// As `cluster` says.
-    pub fn of(cluster: &'a Cluster) -> Result<Self, ApiError> {
-        let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::preparing)?;
+    pub fn new(cluster: &'a Cluster) -> Result<Self, ApiError> {
+        let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
         let (certificate, key, cross_signed_pem) = match &root_ca.rotation {
             Some(r) => (&r.certificate_pem, &r.key_pem, r.cross_signed_pem.as_str()),
             None => (&root_ca.certificate_pem, &root_ca.key_pem, ""),
@@ -38,7 +38,7 @@ impl<'a> Signer<'a> {
         role: NodeRole,
         now: SystemTime,
     ) -> Result<String, ApiError> {
-        let validity = life(self.cluster);
+        let validity = cert_validity(self.cluster);
         let leaf = self.root.issue(csr_der, node_id, role, &self.cluster.id, validity, now);
         let leaf = leaf.map_err(|error| ApiError::Invalid(error.to_string()))?;
         Ok(leaf + self.cross_signed_pem)
@@ -52,8 +52,8 @@ impl<'a> Signer<'a> {
         names: Vec<String>,
         now: SystemTime,
     ) -> Result<String, ApiError> {
-        let (id, validity) = (&self.cluster.id, life(self.cluster));
-        let leaf = self.root.issue_to_api(csr_der, node_id, names, id, validity, now);
+        let (id, validity) = (&self.cluster.id, cert_validity(self.cluster));
+        let leaf = self.root.issue_api_server_cert(csr_der, node_id, names, id, validity, now);
         let leaf = leaf.map_err(|error| ApiError::Invalid(error.to_string()))?;
         let earlier = self.cluster.root_ca.iter().flat_map(|root| &root.cross_signed_pem);
         Ok(leaf + self.cross_signed_pem + &earlier.map(String::as_str).collect::<String>())
@@ -68,21 +68,22 @@ impl<'a> Signer<'a> {
         validity: Duration,
         now: SystemTime,
     ) -> Result<String, ApiError> {
-        let leaf = self.root.issue_to_client(csr_der, name, role, &self.cluster.id, validity, now);
+        let leaf =
+            self.root.issue_client_cert(csr_der, name, role, &self.cluster.id, validity, now);
         leaf.map_err(|error| ApiError::Invalid(error.to_string()))
     }
 }
 
 /// Life of a certificate.
-fn life(cluster: &Cluster) -> Duration {
+fn cert_validity(cluster: &Cluster) -> Duration {
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
     or_default(expiry, CERT_EXPIRY)
 }
 
 /// The roots that nodes trust, PEM: the present one, and the one that is to come.
 pub fn trusted_roots(root_ca: &RootCa) -> String {
-    let coming = root_ca.rotation.as_ref().map_or("", |r| r.certificate_pem.as_str());
-    format!("{}{coming}", root_ca.certificate_pem)
+    let next = root_ca.rotation.as_ref().map_or("", |r| r.certificate_pem.as_str());
+    format!("{}{next}", root_ca.certificate_pem)
 }
 
 /// Digest of the root that certificates are to be from.

@@ -32,8 +32,8 @@ async fn swarm() -> Swarm {
         data_path_port: 4790,
         ..Cluster::default()
     };
-    let made = store.transact(0, |tx| tx.create(cluster.clone())).await;
-    made.unwrap();
+    let result = store.transact(0, |tx| tx.create(cluster.clone())).await;
+    result.unwrap();
     let ca = NodeCa::new(store.clone(), Clock::system());
     Swarm { ca, store, worker, manager }
 }
@@ -55,7 +55,7 @@ fn csr() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_token_decides_the_role_and_the_answer_names_the_data_path() {
+async fn join_returns_token_role_and_data_path_port() {
     let swarm = swarm().await;
     let worker = swarm.join(&csr(), &swarm.worker).await.unwrap();
     let manager = swarm.join(&csr(), &swarm.manager).await.unwrap();
@@ -66,7 +66,7 @@ async fn the_token_decides_the_role_and_the_answer_names_the_data_path() {
 }
 
 #[tokio::test]
-async fn a_joiner_that_asks_again_becomes_the_same_node() {
+async fn retried_join_yields_same_node() {
     let swarm = swarm().await;
     let csr = csr();
     let first = swarm.join(&csr, &swarm.worker).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_joiner_that_asks_again_becomes_the_same_node() {
 }
 
 #[tokio::test]
-async fn a_wrong_token_makes_no_node() {
+async fn invalid_token_creates_no_node() {
     let swarm = swarm().await;
     let stranger = Root::generate("c2", SystemTime::now()).unwrap();
     let foreign = JoinToken::generate(&stranger, &mut rand::rng()).to_string();
@@ -88,7 +88,7 @@ async fn a_wrong_token_makes_no_node() {
 }
 
 #[tokio::test]
-async fn a_renewal_carries_the_role_of_now_and_a_stranger_gets_none() {
+async fn renewal_uses_current_role_and_requires_membership() {
     let swarm = swarm().await;
     let node = swarm.join(&csr(), &swarm.worker).await.unwrap();
     let promoted = swarm.store.transact(0, |tx| {
@@ -113,7 +113,7 @@ async fn a_renewal_carries_the_role_of_now_and_a_stranger_gets_none() {
 }
 
 #[tokio::test]
-async fn guesses_are_cut_short_and_the_right_token_always_passes() {
+async fn rate_limits_invalid_tokens_only() {
     let swarm = swarm().await;
     let mut codes = Vec::new();
     for _ in 0..40 {
@@ -125,31 +125,31 @@ async fn guesses_are_cut_short_and_the_right_token_always_passes() {
 }
 
 #[tokio::test]
-async fn while_the_root_is_replaced_old_tokens_let_in_with_certificates_of_the_new_root() {
+async fn old_tokens_use_new_root_during_rotation() {
     let swarm = swarm().await;
     let now = SystemTime::now();
     let new = Root::generate("c1", now).unwrap();
-    let begun = swarm.store.transact(0, |tx| {
+    let rotation = swarm.store.transact(0, |tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
-        crate::identity::root_rotation::begin(&mut cluster, &new, now)?;
+        crate::identity::root_rotation::start(&mut cluster, &new, now)?;
         Ok::<_, ApiError>(tx.update(cluster)?)
     });
-    begun.await.unwrap();
+    rotation.await.unwrap();
     let (key, csr) = new_csr().unwrap();
-    let answer = swarm.join(&csr, &swarm.worker).await.unwrap();
-    let identity = Identity::new(answer.certificate_pem, key, answer.root_ca_pem).unwrap();
+    let response = swarm.join(&csr, &swarm.worker).await.unwrap();
+    let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem).unwrap();
     assert_eq!(identity.issuer(), new.digest());
     let trusted = identity.tls_info().trust_roots;
     assert_eq!(trusted.len(), 2);
     assert!(swarm.worker.contains(&trusted[0]), "the first is the one that the token pins");
     // Who trusts the old root only believes it all the same.
-    let old = Root::each_in(&identity.root_pem).unwrap().remove(0);
+    let old = Root::from_pem_bundle(&identity.root_pem).unwrap().remove(0);
     let narrow = identity.with_roots(old.certificate_pem()).unwrap();
-    assert!(identity.succeeded_by(narrow).is_ok());
+    assert!(identity.validate_renewal(narrow).is_ok());
 }
 
 #[tokio::test]
-async fn only_the_newest_certificate_of_a_node_can_be_exchanged_for_another() {
+async fn recovery_requires_latest_certificate() {
     let swarm = swarm().await;
     let node_id = swarm.join(&csr(), &swarm.worker).await.unwrap().node_id;
     let root = swarm.store.view().cluster().unwrap().root_ca.clone().unwrap();
@@ -162,12 +162,12 @@ async fn only_the_newest_certificate_of_a_node_can_be_exchanged_for_another() {
         let pem = root.issue(&csr, &node_id, NodeRole::Worker, "c1", hour, then).unwrap();
         Identity::new(pem, key, root.certificate_pem().into()).unwrap()
     });
-    let heard = swarm.store.transact(0, |tx| {
+    let update = swarm.store.transact(0, |tx| {
         let mut node = tx.view().get::<Node>(&node_id).cloned().unwrap();
         node.description.get_or_insert_default().tls = Some(new.tls_info());
         tx.update(node)
     });
-    heard.await.map_err(|e: StoreError| e).unwrap();
+    update.await.map_err(|e: StoreError| e).unwrap();
     let recover = |identity: &Identity| {
         let csr_der = csr();
         let request = RecoverCertificateRequest {
@@ -178,33 +178,33 @@ async fn only_the_newest_certificate_of_a_node_can_be_exchanged_for_another() {
         swarm.ca.recover(&request)
     };
     assert_eq!(recover(&new).unwrap().role(), NodeRole::Worker);
-    let refused = recover(&old).unwrap_err().to_string();
-    assert!(refused.contains("has had a newer one than this"), "{refused}");
+    let error = recover(&old).unwrap_err().to_string();
+    assert!(error.contains("has had a newer one than this"), "{error}");
 }
 
 #[tokio::test]
-async fn a_token_brings_in_nodes_but_not_without_end() {
+async fn rate_limits_new_nodes() {
     let swarm = swarm().await;
-    let known = csr();
-    swarm.join(&known, &swarm.worker).await.unwrap();
+    let existing = csr();
+    swarm.join(&existing, &swarm.worker).await.unwrap();
     // What has come by then is too much for now as well, however long this test takes.
     let later = SystemTime::now() + Duration::from_secs(3600);
-    while swarm.ca.refuse_flood(later).is_ok() {}
+    while swarm.ca.check_join_limits(later).is_ok() {}
     let status = swarm.join(&csr(), &swarm.worker).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::ResourceExhausted);
     assert!(status.message().contains("too many nodes have joined of late"), "{status}");
-    swarm.join(&known, &swarm.worker).await.expect("a node that asks again is none more");
+    swarm.join(&existing, &swarm.worker).await.expect("a node that asks again is none more");
 }
 
 #[tokio::test]
-async fn a_worker_s_api_certificate_has_only_verified_names_and_none_of_a_manager() {
+async fn worker_api_certificate_contains_only_verified_names() {
     let swarm = swarm().await;
     let manager = swarm.join(&csr(), &swarm.manager).await.unwrap().node_id;
     let worker = swarm.join(&csr(), &swarm.worker).await.unwrap().node_id;
-    let describe = async |id: &str, joined_as: &str, hostname: &str, address: &str| {
+    let describe = async |id: &str, join_hostname: &str, hostname: &str, address: &str| {
         let updated = swarm.store.transact(0, |tx| {
             let mut node = tx.view().get::<Node>(id).cloned().unwrap();
-            (node.joined_as, node.status) = (joined_as.into(), None);
+            (node.join_hostname, node.status) = (join_hostname.into(), None);
             node.description = Some(NodeDescription {
                 hostname: hostname.into(),
                 data_path_addr: address.into(),

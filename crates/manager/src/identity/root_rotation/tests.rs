@@ -21,11 +21,11 @@ fn new_root() -> Root {
     Root::generate("c1", SystemTime::now()).unwrap()
 }
 
-fn begun(cluster: &mut Cluster, new: &Root) -> Result<(), ApiError> {
-    begin(cluster, new, SystemTime::now())
+fn start_rotation(cluster: &mut Cluster, new: &Root) -> Result<(), ApiError> {
+    start(cluster, new, SystemTime::now())
 }
 
-fn wanted(cluster: &Cluster) -> Option<&str> {
+fn target_digest(cluster: &Cluster) -> Option<&str> {
     cluster.root_ca.as_ref()?.rotation.as_ref().map(|r| r.digest.as_str())
 }
 
@@ -37,62 +37,63 @@ fn node(id: &str, issuer: &Root, trusted: &[&Root]) -> Node {
 }
 
 #[test]
-fn a_second_rotation_replaces_the_first_and_one_back_to_the_root_ends_it() {
+fn second_rotation_supersedes_or_cancels_first() {
     let (old, first, second) = (new_root(), new_root(), new_root());
     let mut cluster = cluster(&old);
-    let refusal = begun(&mut cluster, &old).unwrap_err().to_string();
-    assert!(refusal.contains("would change nothing"), "{refusal}");
-    begun(&mut cluster, &first).unwrap();
-    assert_eq!(wanted(&cluster), Some(first.digest().as_str()));
+    let err = start_rotation(&mut cluster, &old).unwrap_err().to_string();
+    assert!(err.contains("would change nothing"), "{err}");
+    start_rotation(&mut cluster, &first).unwrap();
+    assert_eq!(target_digest(&cluster), Some(first.digest().as_str()));
     let before = cluster.clone();
-    begun(&mut cluster, &first).unwrap();
+    start_rotation(&mut cluster, &first).unwrap();
     assert_eq!(cluster, before, "the same again changes nothing");
-    begun(&mut cluster, &second).unwrap();
-    assert_eq!(wanted(&cluster), Some(second.digest().as_str()));
+    start_rotation(&mut cluster, &second).unwrap();
+    assert_eq!(target_digest(&cluster), Some(second.digest().as_str()));
     assert_eq!(cluster.root_ca.as_ref().unwrap().digest, old.digest());
-    begun(&mut cluster, &old).unwrap();
-    assert_eq!(wanted(&cluster), None);
+    start_rotation(&mut cluster, &old).unwrap();
+    assert_eq!(target_digest(&cluster), None);
 }
 
-async fn with(nodes: &[Node], cluster: &Cluster) -> Store {
+async fn store_with(nodes: &[Node], cluster: &Cluster) -> Store {
     let store = Store::standalone();
-    let made = store.transact(0, |tx| {
+    let result = store.transact(0, |tx| {
         tx.create(cluster.clone())?;
         nodes.iter().try_for_each(|node| tx.create(node.clone()))
     });
-    made.await.map_err(|e: StoreError| e).unwrap();
+    result.await.map_err(|e: StoreError| e).unwrap();
     store
 }
 
 #[tokio::test]
-async fn a_rotation_is_complete_when_every_node_is_certified_by_and_trusts_the_new_root() {
+async fn rotation_completes_when_all_nodes_use_new_root() {
     let (old, new) = (new_root(), new_root());
     let mut cluster = cluster(&old);
     let done = node("a", &new, &[&old, &new]);
-    let complete =
-        async |nodes: &[Node], cluster: &Cluster| is_complete(&with(nodes, cluster).await.view());
+    let complete = async |nodes: &[Node], cluster: &Cluster| {
+        is_complete(&store_with(nodes, cluster).await.view())
+    };
     assert_eq!(complete(std::slice::from_ref(&done), &cluster).await, None, "there is none");
-    begun(&mut cluster, &new).unwrap();
+    start_rotation(&mut cluster, &new).unwrap();
     assert_eq!(complete(std::slice::from_ref(&done), &cluster).await, Some(true));
-    for late in [
+    for lagging in [
         node("b", &old, &[&old, &new]),
         node("b", &new, &[&old]),
         Node { id: "b".into(), ..Node::default() },
     ] {
-        assert_eq!(complete(&[done.clone(), late], &cluster).await, Some(false));
+        assert_eq!(complete(&[done.clone(), lagging], &cluster).await, Some(false));
     }
 }
 
 #[tokio::test]
-async fn the_finisher_waits_for_the_last_node_then_puts_root_and_tokens_in_place() {
+async fn reconciler_installs_root_and_tokens_after_last_node() {
     let (old, new) = (new_root(), new_root());
     let mut cluster = cluster(&old);
-    begun(&mut cluster, &new).unwrap();
+    start_rotation(&mut cluster, &new).unwrap();
     let nodes = [node("a", &new, &[&old, &new]), node("b", &old, &[&old])];
-    let store = with(&nodes, &cluster).await;
+    let store = store_with(&nodes, &cluster).await;
     let cancel = CancellationToken::new();
-    let finisher = Finisher::new(store.clone(), Clock::system()).run(cancel.clone());
-    let running = tokio::spawn(finisher);
+    let reconciler = RotationReconciler::new(store.clone(), Clock::system()).run(cancel.clone());
+    let handle = tokio::spawn(reconciler);
     let mut commits = store.subscribe();
     // b is removed: nobody has to be waited for any more.
     store.transact(0, |tx| tx.remove::<Node>("b")).await.unwrap();
@@ -113,5 +114,5 @@ async fn the_finisher_waits_for_the_last_node_then_puts_root_and_tokens_in_place
         assert_eq!(token.parse::<JoinToken>().unwrap().digest(), new.digest());
     }
     cancel.cancel();
-    running.await.unwrap().unwrap();
+    handle.await.unwrap().unwrap();
 }

@@ -9,17 +9,17 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use super::*;
-use crate::identity::authorize::{Audience, audience};
+use crate::identity::authorize::{RequiredRole, required_role};
 
 /// Services that a manager does not have: the node's own, and what nodes ask of one another.
-const ELSEWHERE: [&str; 6] =
-    ["NodeControl", "Images", "Volumes", "Peer", "Whereabouts", "NodeEngine"];
+const NODE_SERVICES: [&str; 6] =
+    ["NodeControl", "Images", "Volumes", "Peer", "ManagerDiscovery", "NodeEngine"];
 /// A stream that has sent nothing by then was let in.
-const SILENCE: Duration = Duration::from_millis(300);
+const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// What each kind of caller may call.
-fn callers(own: &str) -> Vec<(&'static str, Caller, &'static [Audience])> {
-    use Audience::{Admins, Anyone, Nodes, Operators, Peers, Viewers};
+fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole])> {
+    use RequiredRole::{Admins, Anyone, Nodes, Operators, Peers, Viewers};
     let node = |id: &str, role, cluster: &str| Caller::Node {
         node_id: id.into(),
         role,
@@ -27,8 +27,8 @@ fn callers(own: &str) -> Vec<(&'static str, Caller, &'static [Audience])> {
     };
     let client = |id: &str| Caller::Client { client_id: id.into() };
     let (worker, manager) = (NodeRole::Worker, NodeRole::Manager);
-    let id = &own[..own.find('/').unwrap()];
-    let cluster = &own[id.len() + 1..];
+    let id = &identity[..identity.find('/').unwrap()];
+    let cluster = &identity[id.len() + 1..];
     vec![
         ("anonymous", Caller::Anonymous, &[Anyone]),
         ("local", Caller::Local, &[Anyone, Viewers, Operators, Admins]),
@@ -54,8 +54,8 @@ fn callers(own: &str) -> Vec<(&'static str, Caller, &'static [Audience])> {
 }
 
 /// A worker, a former manager, one who was removed, and a client of each role.
-async fn people(store: &Store) {
-    let made = store.transact(0, |tx| {
+async fn add_callers(store: &Store) {
+    let result = store.transact(0, |tx| {
         tx.create(Node { id: "w".into(), ..Node::default() })?;
         tx.create(Node { id: "demoted".into(), was_manager: true, ..Node::default() })?;
         let mut cluster = tx.view().cluster().cloned().unwrap();
@@ -63,14 +63,14 @@ async fn people(store: &Store) {
         cluster.removed_nodes.push(removed);
         let roles = [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin];
         cluster.api_clients.extend(roles.map(|role| ApiClient {
-            id: role.word().into(),
-            name: role.word().into(),
+            id: role.as_str().into(),
+            name: role.as_str().into(),
             role: role.into(),
             ..ApiClient::default()
         }));
         tx.update(cluster)
     });
-    made.await.map_err(|e: StoreError| e).unwrap();
+    result.await.map_err(|e: StoreError| e).unwrap();
 }
 
 /// One empty message to `path`; what comes back, or `None` for a stream that stays open.
@@ -81,13 +81,13 @@ async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
         .body(Body::new(Full::new(Bytes::from_static(&[0; 5]))))
         .unwrap();
     request.extensions_mut().insert(caller.clone());
-    let answer = routes.clone().oneshot(request).await.unwrap();
-    if let Some(status) = Status::from_header_map(answer.headers()) {
+    let response = routes.clone().oneshot(request).await.unwrap();
+    if let Some(status) = Status::from_header_map(response.headers()) {
         return Some(status);
     }
-    let mut body = answer.into_body();
+    let mut body = response.into_body();
     loop {
-        let frame = tokio::time::timeout(SILENCE, body.frame()).await.ok()??;
+        let frame = tokio::time::timeout(STREAM_TIMEOUT, body.frame()).await.ok()??;
         match frame {
             Err(status) => return Some(status),
             Ok(frame) if frame.is_trailers() => {
@@ -99,53 +99,53 @@ async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
 }
 
 /// Why a caller was not let in; `None` if it was, whatever came of its call.
-fn refusal(path: &str, status: Option<Status>) -> Option<String> {
+fn denial(path: &str, status: Option<Status>) -> Option<String> {
     let status = status?;
     // These look at more than the caller.
     let calls = ["/IssueCertificate", "/RecoverCertificate"];
-    let own_word = calls.iter().any(|call| path.ends_with(call))
+    let denied_by_handler = calls.iter().any(|call| path.ends_with(call))
         || status.message().ends_with("is not a manager of this swarm: promote it first");
-    let own_word = own_word && status.code() == Code::PermissionDenied;
-    let refused = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
-    (refused && !own_word).then(|| status.message().to_owned())
+    let denied_by_handler = denied_by_handler && status.code() == Code::PermissionDenied;
+    let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
+    (denied && !denied_by_handler).then(|| status.message().to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_call_is_for_whom_its_rule_says_and_no_call_is_without_a_rule() {
-    let first = first().await;
-    people(&first.manager.store()).await;
+async fn every_rpc_has_and_enforces_authorization_rule() {
+    let first = bootstrap().await;
+    add_callers(&first.manager.store()).await;
     let routes = first.manager.routes();
-    let own = first.credentials.identity();
-    let callers = callers(&format!("{}/{}", own.node_id, own.cluster_id));
+    let identity = first.credentials.identity();
+    let callers = callers(&format!("{}/{}", identity.node_id, identity.cluster_id));
     let calls = swarm_api::rpc::all();
     assert!(calls.len() > 50);
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for rpc in &calls {
-        let Some(rule) = audience(&rpc.path) else {
-            wrong.push(format!("{} has no rule", rpc.path));
+        let Some(rule) = required_role(&rpc.path) else {
+            failures.push(format!("{} has no rule", rpc.path));
             continue;
         };
-        for (kind, caller, may) in &callers {
+        for (kind, caller, allowed) in &callers {
             let status = call(&routes, &rpc.path, caller).await;
-            if ELSEWHERE.contains(&rpc.service.as_str()) {
+            if NODE_SERVICES.contains(&rpc.service.as_str()) {
                 let served = status.as_ref().is_none_or(|s| s.code() != Code::Unimplemented);
                 if served {
-                    wrong.push(format!("{} is served by a manager: {status:?}", rpc.path));
+                    failures.push(format!("{} is served by a manager: {status:?}", rpc.path));
                 }
                 continue;
             }
-            let refused = refusal(&rpc.path, status);
-            if refused.is_none() != may.contains(&rule) {
-                wrong.push(format!("{} for {rule:?}, by {kind}: {refused:?}", rpc.path));
+            let denied = denial(&rpc.path, status);
+            if denied.is_none() != allowed.contains(&rule) {
+                failures.push(format!("{} for {rule:?}, by {kind}: {denied:?}", rpc.path));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     first.stop().await;
 }
 
 #[test]
-fn a_call_that_nobody_has_thought_of_is_nobodys() {
+fn unknown_rpcs_have_no_authorization_rule() {
     for path in [
         "/swarm.v1.Control/GetSecretData",
         "/swarm.v1.Control/RemoveCluster2",
@@ -155,6 +155,6 @@ fn a_call_that_nobody_has_thought_of_is_nobodys() {
         "",
         "/",
     ] {
-        assert_eq!(audience(path), None, "{path}");
+        assert_eq!(required_role(path), None, "{path}");
     }
 }

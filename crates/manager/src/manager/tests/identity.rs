@@ -9,8 +9,8 @@ use super::*;
 
 /// A worker that joined by token.
 async fn worker(remote: &Host) -> Credentials {
-    let ask = async || remote.control().get_cluster(GetClusterRequest {}).await;
-    let cluster = until(ask).await.into_inner().cluster.unwrap();
+    let get_cluster = async || remote.control().get_cluster(GetClusterRequest {}).await;
+    let cluster = retry(get_cluster).await.into_inner().cluster.unwrap();
     let text = cluster.root_ca.unwrap().join_tokens.unwrap().worker;
     let token: JoinToken = text.parse().unwrap();
     let addr = remote.addr.to_string();
@@ -18,8 +18,9 @@ async fn worker(remote: &Host) -> Credentials {
     let channel = anonymous_channel(&addr, &root).await.unwrap();
     let (key, csr_der) = new_csr().unwrap();
     let request = IssueCertificateRequest { csr_der, token: text, ..Default::default() };
-    let answer = NodeCaClient::new(channel).issue_certificate(request).await.unwrap().into_inner();
-    let identity = Identity::new(answer.certificate_pem, key, answer.root_ca_pem).unwrap();
+    let response =
+        NodeCaClient::new(channel).issue_certificate(request).await.unwrap().into_inner();
+    let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem).unwrap();
     Credentials::new(identity)
 }
 
@@ -28,12 +29,13 @@ fn channel(credentials: &Credentials, to: &Host) -> Channel {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_name_of_a_caller_is_taken_from_a_manager_only() {
-    let first = first().await;
+async fn caller_header_is_accepted_only_from_managers() {
+    let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
     let worker = worker(&first).await;
-    let own = first.credentials.identity();
-    let forged = ["local".to_owned(), format!("manager/{}/{}", own.node_id, own.cluster_id)];
+    let identity = first.credentials.identity();
+    let forged =
+        ["local".to_owned(), format!("manager/{}/{}", identity.node_id, identity.cluster_id)];
     // At the leader and at a follower.
     for host in [&first, &second] {
         for name in &forged {
@@ -58,8 +60,8 @@ async fn the_name_of_a_caller_is_taken_from_a_manager_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_node_loses_its_streams_at_once_wherever_it_is_connected() {
-    let first = first().await;
+async fn removing_node_closes_its_streams_on_all_managers() {
+    let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
     let worker = worker(&first).await;
     let mut streams = Vec::new();
@@ -68,7 +70,7 @@ async fn a_removed_node_loses_its_streams_at_once_wherever_it_is_connected() {
             let request = ListenSubscriptionsRequest {};
             LogBrokerClient::new(channel(&worker, host)).listen_subscriptions(request).await
         };
-        streams.push(until(listen).await.into_inner());
+        streams.push(retry(listen).await.into_inner());
     }
     let mut dispatcher = DispatcherClient::new(channel(&worker, &second));
     let mut session = dispatcher.session(SessionRequest::default()).await.unwrap().into_inner();
@@ -77,11 +79,11 @@ async fn a_removed_node_loses_its_streams_at_once_wherever_it_is_connected() {
     let request = RemoveNodeRequest { node: node.clone(), force: true };
     first.control().remove_node(request).await.unwrap();
     for stream in &mut streams {
-        let ended = tokio::time::timeout(PATIENCE, stream.message()).await.expect("it ends");
-        assert!(!matches!(ended, Ok(Some(_))), "{ended:?}");
+        let result = tokio::time::timeout(TIMEOUT, stream.message()).await.expect("it ends");
+        assert!(!matches!(result, Ok(Some(_))), "{result:?}");
     }
-    let ended = async { while let Ok(Some(_)) = session.message().await {} };
-    tokio::time::timeout(PATIENCE, ended).await.expect("the session ends");
+    let drain = async { while let Ok(Some(_)) = session.message().await {} };
+    tokio::time::timeout(TIMEOUT, drain).await.expect("the session ends");
     for host in [&first, &second] {
         let session = async || {
             let mut client = DispatcherClient::new(channel(&worker, host));
@@ -90,7 +92,7 @@ async fn a_removed_node_loses_its_streams_at_once_wherever_it_is_connected() {
                 other => Err(format!("{:?}", other.map(|_| ()))),
             }
         };
-        let status = until(session).await;
+        let status = retry(session).await;
         assert_eq!(status.message(), format!("node {node} was removed from the swarm"));
     }
     second.stop().await;
@@ -98,11 +100,11 @@ async fn a_removed_node_loses_its_streams_at_once_wherever_it_is_connected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotation_lets_old_and_new_certificates_meet_and_hides_the_new_key() {
-    let first = first().await;
+async fn rotation_accepts_both_roots_and_redacts_new_key() {
+    let first = bootstrap().await;
     let before = worker(&first).await;
-    let answer = first.control().rotate_root_ca(RotateRootCaRequest::default()).await.unwrap();
-    let root_ca = answer.into_inner().cluster.unwrap().root_ca.unwrap();
+    let response = first.control().rotate_root_ca(RotateRootCaRequest::default()).await.unwrap();
+    let root_ca = response.into_inner().cluster.unwrap().root_ca.unwrap();
     let rotation = root_ca.rotation.unwrap();
     assert!(root_ca.key_pem.is_empty() && rotation.key_pem.is_empty());
     assert_ne!(rotation.digest, root_ca.digest);

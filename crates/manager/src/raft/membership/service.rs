@@ -4,12 +4,12 @@ use swarm_api::*;
 use swarm_raft_store::{Member, Store};
 use tonic::{Request, Response, Status};
 
-use super::{leaving, note, take_role};
+use super::{apply_role, desired_workers, record_addresses};
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
-use crate::raft::quorum::may_leave;
+use crate::raft::quorum::check_removal;
 
 /// The membership service.
 pub struct MembershipService {
@@ -30,11 +30,11 @@ impl MembershipService {
         request: RaftJoinRequest,
     ) -> Result<RaftJoinResponse, ApiError> {
         self.managers.read_barrier().await?;
-        let wants_manager = |n: &Node| {
+        let is_manager = |n: &Node| {
             n.role() == NodeRole::Manager
                 && n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Manager)
         };
-        if !self.store.view().get::<Node>(node_id).is_some_and(wants_manager) {
+        if !self.store.view().get::<Node>(node_id).is_some_and(is_manager) {
             return Err(ApiError::Denied(format!(
                 "node {node_id} is not a manager of this swarm: promote it first"
             )));
@@ -48,7 +48,7 @@ impl MembershipService {
             Member { raft_id: request.raft_id, node_id: node_id.into(), addr: request.addr };
         // A replica that lost its log comes back under a new raft id: its old self goes first.
         self.managers.add(member.clone()).await?;
-        note(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
+        record_addresses(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
         let members = self.managers.members().into_iter().map(|m| RaftMember {
             raft_id: m.member.raft_id,
             node_id: m.member.node_id,
@@ -60,27 +60,27 @@ impl MembershipService {
     async fn leave(&self, node_id: &str) -> Result<(), ApiError> {
         self.managers.read_barrier().await?;
         let members = self.managers.members();
-        may_leave(&members, node_id, &leaving(&self.store.view()))?;
+        check_removal(&members, node_id, &desired_workers(&self.store.view()))?;
         // First the wish: a replica that finds itself taken out asks to be let in, and is not if its node is to be a worker.
-        self.change(node_id, |_| {}).await?;
+        self.mark_demoted(node_id, |_| {}).await?;
         if members.iter().any(|m| m.is_leader && m.member.node_id == node_id) {
-            self.managers.hand_over().await?;
+            self.managers.transfer_leadership().await?;
             return Err(ApiError::Unavailable(
                 "the leading manager has handed over leadership: ask again".into(),
             ));
         }
         self.managers.remove(node_id).await?;
-        self.change(node_id, |node| take_role(node, NodeRole::Worker)).await
+        self.mark_demoted(node_id, |node| apply_role(node, NodeRole::Worker)).await
     }
 
     /// Makes the node one that is to be a worker, and more of it.
-    async fn change(&self, node_id: &str, more: impl Fn(&mut Node)) -> Result<(), ApiError> {
+    async fn mark_demoted(&self, node_id: &str, edit: impl Fn(&mut Node)) -> Result<(), ApiError> {
         self.store
             .transact(self.clock.now_nanos(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else {
                     return Ok(());
                 };
-                more(&mut node);
+                edit(&mut node);
                 node.spec.get_or_insert_default().set_desired_role(NodeRole::Worker);
                 Ok(tx.update(node)?)
             })
@@ -102,8 +102,8 @@ impl raft_membership_server::RaftMembership for MembershipService {
         &self,
         request: Request<RaftLeaveRequest>,
     ) -> Result<Response<RaftLeaveResponse>, Status> {
-        let named = request.get_ref().node_id.clone();
-        let node_id = if named.is_empty() { calling_node(&request)? } else { named };
+        let requested = request.get_ref().node_id.clone();
+        let node_id = if requested.is_empty() { calling_node(&request)? } else { requested };
         swarm_api::audit::set_object(&request, |_| {
             let view = self.store.view();
             format!("manager {}", view.get::<Node>(&node_id).map_or(&*node_id, Node::hostname))

@@ -10,7 +10,7 @@ fn node(id: &str, role: NodeRole, desired: NodeRole) -> Node {
 }
 
 #[tokio::test]
-async fn roles_follow_what_the_specs_ask_for() {
+async fn roles_converge_to_desired_roles() {
     let store = Store::standalone();
     let nodes = [
         node("up", NodeRole::Worker, NodeRole::Manager),
@@ -27,7 +27,7 @@ async fn roles_follow_what_the_specs_ask_for() {
         .unwrap();
     let manager =
         RoleManager::new(store.clone(), Managers::Standalone, Clock::system(), "self".into());
-    assert!(manager.align().await.unwrap());
+    assert!(manager.reconcile().await.unwrap());
     let view = store.view();
     assert_eq!(view.get::<Node>("up").unwrap().role(), NodeRole::Manager);
     let down = view.get::<Node>("down").unwrap();
@@ -35,27 +35,27 @@ async fn roles_follow_what_the_specs_ask_for() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_demoted_since_the_members_were_listed_is_noted_as_no_manager() {
+async fn skips_address_of_concurrently_demoted_node() {
     let store = Store::standalone();
     let nodes = [
         node("stays", NodeRole::Manager, NodeRole::Manager),
         node("demoted", NodeRole::Worker, NodeRole::Worker),
     ];
-    let created = store.transact(0, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
-    created.await.unwrap();
+    let result = store.transact(0, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
+    result.await.unwrap();
     let member = |node: Node| Member { raft_id: 1, node_id: node.id, addr: "a:1".into() };
-    note(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
-    let is_noted = |id| store.view().get::<Node>(id).unwrap().manager_status.is_some();
-    assert_eq!(["stays", "demoted"].map(is_noted), [true, false]);
+    record_addresses(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
+    let has_status = |id| store.view().get::<Node>(id).unwrap().manager_status.is_some();
+    assert_eq!(["stays", "demoted"].map(has_status), [true, false]);
 }
 
 #[test]
-fn a_node_is_a_former_manager_until_it_is_promoted_again() {
+fn was_manager_is_set_until_next_promotion() {
     let mut node = node("n", NodeRole::Manager, NodeRole::Manager);
     for (role, was_manager) in
         [(NodeRole::Worker, true), (NodeRole::Worker, true), (NodeRole::Manager, false)]
     {
-        take_role(&mut node, role);
+        apply_role(&mut node, role);
         assert_eq!(node.was_manager, was_manager);
     }
 }

@@ -8,18 +8,18 @@ use swarm_api::defaults;
 use crate::reconcile::pass::Pass;
 
 /// Prefix length of the subnets if the cluster names none, as in Docker: 254 addresses each.
-const DEFAULT_SIZE: u8 = 24;
+const DEFAULT_PREFIX_LEN: u8 = 24;
 
 /// The cluster's pools, as it names them or by default.
-pub(crate) fn named_pools(pass: &Pass<'_>) -> Vec<IpNet> {
-    let named = pass.view.cluster().map_or(&[][..], |c| &c.default_addr_pool);
-    named.iter().filter_map(|pool| pool.parse().ok()).collect()
+pub(crate) fn configured_pools(pass: &Pass<'_>) -> Vec<IpNet> {
+    let configured = pass.view.cluster().map_or(&[][..], |c| &c.default_addr_pool);
+    configured.iter().filter_map(|pool| pool.parse().ok()).collect()
 }
 
 /// The IPv4 pools, and the prefix length of the subnets cut from them.
-pub(crate) fn pools_of(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
-    let named = named_pools(pass).into_iter();
-    let mut pools: Vec<Ipv4Net> = named
+pub(crate) fn ipv4_pools(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
+    let configured = configured_pools(pass).into_iter();
+    let mut pools: Vec<Ipv4Net> = configured
         .filter_map(|pool| match pool {
             IpNet::V4(pool) => Some(pool),
             IpNet::V6(_) => None,
@@ -28,23 +28,26 @@ pub(crate) fn pools_of(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
     if pools.is_empty() {
         pools.extend(defaults::ADDRESS_POOL.parse::<Ipv4Net>());
     }
-    let size = pass.view.cluster().map_or(0, |c| c.subnet_size);
-    let size = u8::try_from(size).ok().filter(|s| (1..=30).contains(s)).unwrap_or(DEFAULT_SIZE);
-    (pools, size)
+    let prefix_len = pass.view.cluster().map_or(0, |c| c.subnet_size);
+    let prefix_len = u8::try_from(prefix_len)
+        .ok()
+        .filter(|s| (1..=30).contains(s))
+        .unwrap_or(DEFAULT_PREFIX_LEN);
+    (pools, prefix_len)
 }
 
 /// The nodes' own addresses.
-pub(crate) fn hosts(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Addr> {
+pub(crate) fn host_addresses(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Addr> {
     let hosts = pass.all_nodes().flat_map(|n| {
         let status = n.status.as_ref().map(|s| s.addr.as_str());
         let data = n.description.as_ref().map(|d| d.data_path_addr.as_str());
         [status, data]
     });
-    hosts.flatten().filter_map(ipv4)
+    hosts.flatten().filter_map(parse_ipv4)
 }
 
 /// An address with or without a port.
-fn ipv4(text: &str) -> Option<Ipv4Addr> {
+fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
     let bare = text.parse::<IpAddr>().ok();
     match bare.or_else(|| text.parse::<SocketAddr>().ok().map(|a| a.ip()))? {
         IpAddr::V4(addr) => Some(addr),

@@ -8,7 +8,7 @@ use swarm_api::{Driver, Network, id};
 
 use super::ipv6;
 use super::pool::Pools;
-use super::subnet::{free_subnet, hosts_are_known};
+use super::subnet::{free_subnet, host_routes_reported};
 use crate::reconcile::pass::Pass;
 
 /// First VXLAN id handed out; the small ones are left to those who number their own.
@@ -19,16 +19,17 @@ const LAST_VNI: u32 = (1 << 24) - 1;
 /// Gives every network what it lacks of a VXLAN id, subnets and a gateway; the ingress network is served first.
 /// One whose subnets were grown gets the new ones; its gateway stays.
 pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
-    let mut waiting: Vec<Network> = pass.all_networks().filter(|n| lacks(n)).cloned().collect();
-    waiting.sort_by_key(|n| (!n.is_ingress(), n.id.clone()));
-    for mut network in waiting {
-        if lacks_vni(&network) {
+    let mut pending: Vec<Network> =
+        pass.all_networks().filter(|n| needs_allocation(n)).cloned().collect();
+    pending.sort_by_key(|n| (!n.is_ingress(), n.id.clone()));
+    for mut network in pending {
+        if needs_vni(&network) {
             network.vni = free_vni(pass, &network.id).unwrap_or(0);
         }
-        give_subnets(pass, &mut network);
+        assign_subnets(pass, &mut network);
         if network.spec.as_ref().is_some_and(|s| s.ipv6)
             && network.subnet6.is_empty()
-            && let Some((subnet, gateway)) = ipv6::subnet_of(pass, &network)
+            && let Some((subnet, gateway)) = ipv6::select_subnet(pass, &network)
         {
             network.subnet6 = subnet.to_string();
             network.gateway6 = gateway.to_string();
@@ -44,46 +45,47 @@ pub(crate) fn release_networks(pass: &mut Pass<'_>) {
     if removed.peek().is_none() {
         return;
     }
-    let held = Pools::of(pass);
+    let pools = Pools::new(pass);
     pass.released_networks =
-        removed.map(|n| n.id.clone()).filter(|id| held.is_unused(id)).collect();
+        removed.map(|n| n.id.clone()).filter(|id| pools.is_unused(id)).collect();
 }
 
-fn lacks_vni(network: &Network) -> bool {
+fn needs_vni(network: &Network) -> bool {
     network.vni == 0 && network.driver() == Driver::Overlay
 }
 
-fn lacks(network: &Network) -> bool {
-    let asked = network.asked_subnets();
-    let six = network.spec.as_ref().is_some_and(|s| s.ipv6) && network.subnet6.is_empty();
-    lacks_vni(network)
+fn needs_allocation(network: &Network) -> bool {
+    let requested = network.configured_subnets();
+    let needs_ipv6 = network.spec.as_ref().is_some_and(|s| s.ipv6) && network.subnet6.is_empty();
+    needs_vni(network)
         || network.subnet.is_empty()
-        || six
-        || (!asked.is_empty() && asked != network.subnets())
+        || needs_ipv6
+        || (!requested.is_empty() && requested != network.subnets())
 }
 
-fn give_subnets(pass: &Pass<'_>, network: &mut Network) {
-    let asked = network.asked_subnets();
-    if !network.subnet.is_empty() && asked.is_empty() {
+fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
+    let requested = network.configured_subnets();
+    if !network.subnet.is_empty() && requested.is_empty() {
         return;
     }
-    let mut subnets = asked.into_iter();
-    let chosen = || hosts_are_known(pass).then(|| free_subnet(pass, network.name())).flatten();
-    let Some(first) = subnets.next().or_else(chosen) else { return };
+    let mut subnets = requested.into_iter();
+    let auto_subnet =
+        || host_routes_reported(pass).then(|| free_subnet(pass, network.name())).flatten();
+    let Some(first) = subnets.next().or_else(auto_subnet) else { return };
     network.subnet = first.to_string();
-    network.more_subnets = subnets.map(|net| net.to_string()).collect();
+    network.extra_subnets = subnets.map(|net| net.to_string()).collect();
     if network.gateway.is_empty() {
         let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
-        let asked = ipam.iter().find_map(|config| config.gateway.parse::<Ipv4Addr>().ok());
+        let requested = ipam.iter().find_map(|config| config.gateway.parse::<Ipv4Addr>().ok());
         let lowest = Ipv4Addr::from(u32::from(first.network()).saturating_add(1));
-        network.gateway = asked.unwrap_or(lowest).to_string();
+        network.gateway = requested.unwrap_or(lowest).to_string();
     }
 }
 
 /// Where the network's own random id leads to, and from there the next that is free: so the VXLAN id of a network that
 /// was removed is not taken up at once, while nodes may still tear that network down.
 fn free_vni(pass: &Pass<'_>, network_id: &str) -> Option<u32> {
-    let used: BTreeSet<u32> = pass.kept_networks().map(|n| n.vni).collect();
+    let used: BTreeSet<u32> = pass.networks_with_removed().map(|n| n.vni).collect();
     let count = u64::from(LAST_VNI - FIRST_VNI + 1);
     // The remainder is below the count, which fits in 24 bits.
     let start = FIRST_VNI + (id::stable_hash(network_id) % count) as u32;

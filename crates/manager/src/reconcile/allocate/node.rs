@@ -16,25 +16,28 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_i
         .tasks_of_node(node_id)
         .filter(|t| !t.is_terminal())
         .flat_map(|t| t.networks.iter().map(|a| a.network_id.clone()))
-        .chain(node.guests.iter().map(|guest| guest.network_id.clone()))
-        .filter(|id| pass.network(id).is_some() || pass.view.kept::<Network>(id).is_some())
+        .chain(node.container_attachments.iter().map(|container| container.network_id.clone()))
+        .filter(|id| {
+            pass.network(id).is_some() || pass.view.get_including_deleted::<Network>(id).is_some()
+        })
         .collect();
     // The first node of a cluster is there before the network has its subnet.
     needed.extend(ingress(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id.clone()));
-    let has: BTreeSet<String> = node.attachments.iter().map(|a| a.network_id.clone()).collect();
-    if needed == has {
+    let attached: BTreeSet<String> =
+        node.attachments.iter().map(|a| a.network_id.clone()).collect();
+    if needed == attached {
         return;
     }
     let mut node = node.clone();
     node.attachments.retain(|a| needed.contains(&a.network_id));
     pass.put_node(node);
-    for network_id in needed.difference(&has) {
-        let pools = pools.get_or_insert_with(|| Pools::of(pass));
-        if let Err(why) = give_address(pass, pools, node_id, network_id) {
+    for network_id in needed.difference(&attached) {
+        let pools = pools.get_or_insert_with(|| Pools::new(pass));
+        if let Err(reason) = add_node_attachment(pass, pools, node_id, network_id) {
             tracing::warn!(
                 node_id,
                 network_id,
-                why,
+                reason,
                 "could not give the node an address in the network"
             );
         }
@@ -42,14 +45,14 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_i
 }
 
 /// Whether the task's node is not in all of the task's networks.
-pub(crate) fn lacks_network(pass: &Pass<'_>, task: &Task) -> bool {
+pub(crate) fn needs_node_attachment(pass: &Pass<'_>, task: &Task) -> bool {
     let Some(node) = pass.node(&task.node_id) else { return false };
-    let has = |id: &String| node.attachments.iter().any(|a| a.network_id == *id);
-    !task.is_terminal() && task.networks.iter().any(|a| !has(&a.network_id))
+    let is_attached = |id: &String| node.attachments.iter().any(|a| a.network_id == *id);
+    !task.is_terminal() && task.networks.iter().any(|a| !is_attached(&a.network_id))
 }
 
 /// The node's address in a network.
-pub(crate) fn address_of<'d>(
+pub(crate) fn node_address<'d>(
     pass: &'d Pass<'_>,
     node_id: &str,
     network_id: &str,
@@ -59,7 +62,7 @@ pub(crate) fn address_of<'d>(
 }
 
 /// Takes the node into a network, with a new address where nodes need one; if there is none, why.
-pub(crate) fn give_address(
+pub(crate) fn add_node_attachment(
     pass: &mut Pass<'_>,
     pools: &mut Pools,
     node_id: &str,
@@ -68,7 +71,7 @@ pub(crate) fn give_address(
     let Some(mut node) = pass.node(node_id).cloned() else { return Ok(()) };
     let address = match pass.network(network_id).map(|network| network.driver()) {
         Some(Driver::Bridge | Driver::Macvlan) => String::new(),
-        _ => pools.take(pass, network_id)?,
+        _ => pools.allocate(pass, network_id)?,
     };
     node.attachments.push(NodeAttachment { network_id: network_id.to_owned(), address });
     pass.put_node(node);

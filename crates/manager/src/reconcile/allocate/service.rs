@@ -17,37 +17,37 @@ pub(crate) fn allocate_service(
     let Some(mut service) = pass.service(service_id).cloned() else { return Ok(()) };
     let spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
     let ports = allocate_ports(pass, &service, &spec.ports);
-    let mut wanted = match spec.mode() {
-        EndpointMode::Vip => networks_of(pass, &service)?,
+    let mut network_ids = match spec.mode() {
+        EndpointMode::Vip => service_networks(pass, &service)?,
         EndpointMode::Dnsrr => Vec::new(),
     };
     // What goes to a network of the hosts passes none of our rules.
-    wanted.retain(|id| pass.network(id).is_none_or(|n| n.driver() != Driver::Macvlan));
+    network_ids.retain(|id| pass.network(id).is_none_or(|n| n.driver() != Driver::Macvlan));
     let mut endpoint = service.endpoint.take().unwrap_or_default();
-    endpoint.virtual_ips.retain(|vip| wanted.contains(&vip.network_id));
-    let mut missing = None;
-    for network_id in wanted {
+    endpoint.virtual_ips.retain(|vip| network_ids.contains(&vip.network_id));
+    let mut vip_error = None;
+    for network_id in network_ids {
         if endpoint.virtual_ips.iter().any(|vip| vip.network_id == network_id) {
             continue;
         }
-        let pools = pools.get_or_insert_with(|| Pools::of(pass));
-        match pools.take_virtual(pass, &network_id) {
+        let pools = pools.get_or_insert_with(|| Pools::new(pass));
+        match pools.allocate_vip(pass, &network_id) {
             Ok(address) => endpoint.virtual_ips.push(VirtualIp { network_id, address }),
-            Err(why) => missing = Some(why),
+            Err(reason) => vip_error = Some(reason),
         }
     }
-    let failed = ports.as_ref().err().cloned().or(missing);
+    let error = ports.as_ref().err().cloned().or(vip_error);
     let ports = ports.unwrap_or(endpoint.ports);
     service.endpoint = Some(Endpoint { spec: Some(spec), ports, ..endpoint });
     pass.put_service(service);
-    failed.map_or(Ok(()), Err)
+    error.map_or(Ok(()), Err)
 }
 
 /// Networks of the service that have addresses, with the ingress network if it publishes ports there; if one is not there, why.
-pub(crate) fn networks_of(pass: &Pass<'_>, service: &Service) -> Result<Vec<String>, String> {
+pub(crate) fn service_networks(pass: &Pass<'_>, service: &Service) -> Result<Vec<String>, String> {
     let mut networks = Vec::new();
-    let named = service.networks();
-    for config in named.iter().filter(|c| !name::is_node_network(&c.target)) {
+    let configs = service.networks();
+    for config in configs.iter().filter(|c| !name::is_node_network(&c.target)) {
         let Some(network) = pass.network(&config.target) else {
             return Err(format!("network {} is gone", config.target));
         };

@@ -2,7 +2,7 @@
 
 use swarm_api::{NetworkAttachment, Service, Task, name};
 
-use super::node::{address_of, give_address};
+use super::node::{add_node_attachment, node_address};
 use super::pool::Pools;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::ingress;
@@ -16,61 +16,61 @@ pub(crate) fn attach_task(
     task: &Task,
     node_id: &str,
 ) -> Result<Vec<NetworkAttachment>, String> {
-    let mut attachments = wanted(pass, service, task)?;
-    let mut failed = None;
+    let mut attachments = task_attachments(pass, service, task)?;
+    let mut error = None;
     for attachment in &mut attachments {
-        match attach_one(pass, pools, node_id, &attachment.network_id) {
+        match allocate_address(pass, pools, node_id, &attachment.network_id) {
             Ok(address) => attachment.address = address,
-            Err(why) => {
-                failed = Some(why);
+            Err(reason) => {
+                error = Some(reason);
                 break;
             }
         }
     }
-    let Some(why) = failed else { return Ok(attachments) };
-    attachments.iter().for_each(|a| pools.free(&a.network_id, &a.address));
-    Err(why)
+    let Some(reason) = error else { return Ok(attachments) };
+    attachments.iter().for_each(|a| pools.release(&a.network_id, &a.address));
+    Err(reason)
 }
 
 /// An address in one network, and one for its node there if that has none yet. If one cannot be had, why.
-pub(crate) fn attach_one(
+pub(crate) fn allocate_address(
     pass: &mut Pass<'_>,
     pools: &mut Pools,
     node_id: &str,
     network_id: &str,
 ) -> Result<String, String> {
-    if address_of(pass, node_id, network_id).is_none() {
-        give_address(pass, pools, node_id, network_id)?;
+    if node_address(pass, node_id, network_id).is_none() {
+        add_node_attachment(pass, pools, node_id, network_id)?;
     }
-    pools.take(pass, network_id)
+    pools.allocate(pass, network_id)
 }
 
 /// As [`attach_one`], with this address of the network; if it cannot be had, why.
-pub(crate) fn claim_one(
+pub(crate) fn claim_address(
     pass: &mut Pass<'_>,
     pools: &mut Pools,
     node_id: &str,
     (network_id, address): (&str, &str),
 ) -> Result<String, String> {
     pools.claim(pass, network_id, address)?;
-    if address_of(pass, node_id, network_id).is_none()
-        && let Err(why) = give_address(pass, pools, node_id, network_id)
+    if node_address(pass, node_id, network_id).is_none()
+        && let Err(reason) = add_node_attachment(pass, pools, node_id, network_id)
     {
-        pools.free(network_id, address);
-        return Err(why);
+        pools.release(network_id, address);
+        return Err(reason);
     }
     Ok(address.to_owned())
 }
 
 /// The task's networks, without addresses yet.
-fn wanted(
+fn task_attachments(
     pass: &Pass<'_>,
     service: &Service,
     task: &Task,
 ) -> Result<Vec<NetworkAttachment>, String> {
     let mut attachments: Vec<NetworkAttachment> = Vec::new();
-    let named = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
-    for config in named.iter().filter(|c| !name::is_node_network(&c.target)) {
+    let configs = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
+    for config in configs.iter().filter(|c| !name::is_node_network(&c.target)) {
         if pass.network(&config.target).is_none() {
             return Err(format!("network {} is gone", config.target));
         }

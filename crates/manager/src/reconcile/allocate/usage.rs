@@ -6,47 +6,47 @@ use swarm_api::object::Stored;
 use swarm_api::{Driver, GetAddressUsageResponse, Network, NetworkUsage, PoolUsage, Service};
 use swarm_raft_store::View;
 
-use super::address_pool::pools_of;
-use super::free_subnet::{Taken, count};
+use super::address_pool::ipv4_pools;
+use super::free_subnet::{UsedRanges, subnet_count};
 use super::ipv6;
 use super::pool::Pools;
-use super::service::networks_of;
-use super::subnet::grows;
+use super::service::service_networks;
+use super::subnet::can_expand;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::cache::PassCache;
 
 /// A service that had so many replicas.
-pub type Wish<'a> = (&'a Service, u64);
+pub type Projection<'a> = (&'a Service, u64);
 
 /// What all networks and pools have, and what `wish` would take more at most.
-pub fn usage(view: &View, wish: Option<Wish<'_>>) -> GetAddressUsageResponse {
+pub fn usage(view: &View, projection: Option<Projection<'_>>) -> GetAddressUsageResponse {
     let mut no_ids = String::new;
-    let cache = PassCache::of(view);
+    let cache = PassCache::new(view);
     let pass = Pass::new(&cache, 0, &mut no_ids);
-    let mut pools = Pools::of(&pass);
+    let mut pools = Pools::new(&pass);
     let mut networks: Vec<NetworkUsage> =
-        pass.all_networks().map(|network| of_network(&pass, &mut pools, network)).collect();
+        pass.all_networks().map(|network| network_usage(&pass, &mut pools, network)).collect();
     networks.sort_by(|a, b| a.name.cmp(&b.name));
-    if let Some(wish) = wish {
-        add_wish(&pass, wish, &mut networks);
+    if let Some(projection) = projection {
+        add_projection(&pass, projection, &mut networks);
     }
-    GetAddressUsageResponse { networks, pools: of_pools(&pass) }
+    GetAddressUsageResponse { networks, pools: pool_usages(&pass) }
 }
 
-fn of_network(pass: &Pass<'_>, pools: &mut Pools, network: &Network) -> NetworkUsage {
-    let here = |id: &str, address: &str| id == network.id && !address.is_empty();
+fn network_usage(pass: &Pass<'_>, pools: &mut Pools, network: &Network) -> NetworkUsage {
+    let in_network = |id: &str, address: &str| id == network.id && !address.is_empty();
     let services = pass.all_services().flat_map(|s| &s.endpoint).flat_map(|e| &e.virtual_ips);
-    let services = services.filter(|v| here(&v.network_id, &v.address)).count() as u64;
+    let services = services.filter(|v| in_network(&v.network_id, &v.address)).count() as u64;
     let nodes = pass.all_nodes().flat_map(|n| &n.attachments);
-    let nodes = nodes.filter(|a| here(&a.network_id, &a.address)).count() as u64;
+    let nodes = nodes.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
     let tasks = pass.all_tasks().filter(|t| !t.is_terminal()).flat_map(|t| &t.networks);
-    let tasks = tasks.filter(|a| here(&a.network_id, &a.address)).count() as u64;
-    let guests = pass.all_nodes().flat_map(|n| &n.guests);
-    let tasks = tasks + guests.filter(|g| here(&g.network_id, &g.address)).count() as u64;
+    let tasks = tasks.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+    let containers = pass.all_nodes().flat_map(|n| &n.container_attachments);
+    let tasks = tasks + containers.filter(|g| in_network(&g.network_id, &g.address)).count() as u64;
     let pool = pools.get(pass, &network.id);
-    let (size, free) = pool.map_or((0, 0), |pool| (pool.size(), pool.left()));
+    let (size, free) = pool.map_or((0, 0), |pool| (pool.size(), pool.available()));
     let mut subnets: Vec<String> = network.subnets().iter().map(ToString::to_string).collect();
-    subnets.extend(network.six().map(|net| net.to_string()));
+    subnets.extend(network.ipv6_subnet().map(|net| net.to_string()));
     NetworkUsage {
         network_id: network.id.clone(),
         name: network.name().to_owned(),
@@ -57,41 +57,46 @@ fn of_network(pass: &Pass<'_>, pools: &mut Pools, network: &Network) -> NetworkU
         tasks,
         reserved: (size - free).saturating_sub(services + nodes + tasks),
         free,
-        grows: grows(network),
+        auto_expand: can_expand(network),
         ..NetworkUsage::default()
     }
 }
 
 /// Each task more takes an address; so does each node that gets its first task of the network.
-fn add_wish(pass: &Pass<'_>, (service, replicas): Wish<'_>, networks: &mut [NetworkUsage]) {
-    let Some(now) = service.replicas() else { return };
-    let more = replicas.saturating_sub(now);
-    for id in networks_of(pass, service).unwrap_or_default() {
+fn add_projection(
+    pass: &Pass<'_>,
+    (service, replicas): Projection<'_>,
+    networks: &mut [NetworkUsage],
+) {
+    let Some(current) = service.replicas() else { return };
+    let additional = replicas.saturating_sub(current);
+    for id in service_networks(pass, service).unwrap_or_default() {
         let Some(usage) = networks.iter_mut().find(|u| u.network_id == id) else { continue };
-        let counted = pass.network(&id).is_some_and(|n| n.driver() == Driver::Overlay);
-        let newcomers = pass.all_nodes().filter(|node| {
-            counted && node.is_available() && node.attachments.iter().all(|a| a.network_id != id)
+        let is_overlay = pass.network(&id).is_some_and(|n| n.driver() == Driver::Overlay);
+        let new_nodes = pass.all_nodes().filter(|node| {
+            is_overlay && node.is_available() && node.attachments.iter().all(|a| a.network_id != id)
         });
-        usage.more_tasks = more;
-        usage.more_nodes = more.min(newcomers.count() as u64);
+        usage.additional_tasks = additional;
+        usage.additional_nodes = additional.min(new_nodes.count() as u64);
     }
 }
 
-fn of_pools(pass: &Pass<'_>) -> Vec<PoolUsage> {
-    let (pools, size) = pools_of(pass);
-    let taken = Taken::of(pass);
-    let of_pool = |pool: &Ipv4Net| {
-        let length = size.max(pool.prefix_len());
-        let (subnets, free) = (count(*pool, length), taken.left(*pool, length));
-        PoolUsage { pool: pool.to_string(), length: length.into(), subnets, free }
+fn pool_usages(pass: &Pass<'_>) -> Vec<PoolUsage> {
+    let (pools, size) = ipv4_pools(pass);
+    let used = UsedRanges::new(pass);
+    let pool_usage = |pool: &Ipv4Net| {
+        let prefix_len = size.max(pool.prefix_len());
+        let (subnets, free) = (subnet_count(*pool, prefix_len), used.count_free(*pool, prefix_len));
+        PoolUsage { pool: pool.to_string(), prefix_length: prefix_len.into(), subnets, free }
     };
-    let mut all: Vec<PoolUsage> = pools.iter().map(of_pool).collect();
+    let mut all: Vec<PoolUsage> = pools.iter().map(pool_usage).collect();
     let pool = ipv6::pool(pass);
-    let used = pass.all_networks().filter_map(ipv6::claimed).filter(|net| pool.contains(net));
-    let subnets = ipv6::count(pool);
+    let used =
+        pass.all_networks().filter_map(ipv6::claimed_subnet).filter(|net| pool.contains(net));
+    let subnets = ipv6::subnet_count(pool);
     all.push(PoolUsage {
         pool: pool.to_string(),
-        length: ipv6::LENGTH.into(),
+        prefix_length: ipv6::PREFIX_LEN.into(),
         subnets,
         free: subnets.saturating_sub(used.count() as u64),
     });

@@ -7,35 +7,35 @@ use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskSt
 use crate::reconcile::pass::Pass;
 
 /// Notes that everything that the service depends on is there, once it is.
-pub(crate) fn release(pass: &mut Pass<'_>, service: &Service) {
-    if is_held(service) && unmet(pass, service).is_none() {
-        let released_version = Some(service.spec_version);
-        pass.put_service(Service { released_version, ..service.clone() });
+pub(crate) fn mark_if_met(pass: &mut Pass<'_>, service: &Service) {
+    if is_blocked(service) && first_unmet(pass, service).is_none() {
+        let dependencies_met_version = Some(service.spec_version);
+        pass.put_service(Service { dependencies_met_version, ..service.clone() });
     }
 }
 
 /// Whether the service may still have to wait.
-pub(crate) fn is_held(service: &Service) -> bool {
-    let depends = service.spec.as_ref().is_some_and(|s| !s.depends_on.is_empty());
-    depends && service.released_version != Some(service.spec_version)
+pub(crate) fn is_blocked(service: &Service) -> bool {
+    let has_dependencies = service.spec.as_ref().is_some_and(|s| !s.depends_on.is_empty());
+    has_dependencies && service.dependencies_met_version != Some(service.spec_version)
 }
 
 /// The services that this one waits for, in words.
-pub(crate) fn waits_for(pass: &Pass<'_>, service: &Service) -> Option<String> {
-    if is_held(service) { unmet(pass, service) } else { None }
+pub(crate) fn wait_reason(pass: &Pass<'_>, service: &Service) -> Option<String> {
+    if is_blocked(service) { first_unmet(pass, service) } else { None }
 }
 
-fn unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
+fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
     let dependencies = service.spec.as_ref().map_or(&[][..], |s| &s.depends_on);
-    dependencies.iter().find_map(|dependency| missing(pass, dependency))
+    dependencies.iter().find_map(|dependency| check(pass, dependency))
 }
 
-fn missing(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
+fn check(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     let name = &dependency.service;
-    let Some(found) = pass.view.by_name::<Service>(name) else {
+    let Some(stored) = pass.view.by_name::<Service>(name) else {
         return Some(format!("waiting for service {name} to be made"));
     };
-    let service = pass.service(found.id()).unwrap_or(found);
+    let service = pass.service(stored.id()).unwrap_or(stored);
     let tasks = || pass.tasks_of_service(&service.id).filter(|t| is_current(service, t));
     match dependency.condition() {
         DependencyCondition::ServiceStarted => {
@@ -45,10 +45,10 @@ fn missing(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
         }
         // A task with a health check runs only once it is healthy.
         DependencyCondition::ServiceHealthy => {
-            let healthy = |t: &Task| t.state() == TaskState::Running && t.is_wanted();
+            let healthy = |t: &Task| t.state() == TaskState::Running && t.should_run();
             (!tasks().any(healthy)).then(|| format!("waiting for {name} to be healthy"))
         }
-        DependencyCondition::ServiceCompleted => match service.newest_run().map(|r| r.state()) {
+        DependencyCondition::ServiceCompleted => match service.latest_run().map(|r| r.state()) {
             Some(RunState::Complete) => None,
             Some(RunState::Failed) => Some(format!("waiting for {name} to complete, which failed")),
             None if tasks().any(|t| t.state() == TaskState::Complete) => None,

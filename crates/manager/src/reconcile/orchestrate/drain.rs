@@ -9,34 +9,38 @@ use crate::reconcile::pass::wake::Wake;
 use crate::reconcile::slot::new_task::{replace, retry};
 use crate::reconcile::slot::node_condition::NodeCondition;
 use crate::reconcile::slot::restart_policy::should_restart;
-use crate::reconcile::slot::serving::Serving;
-use crate::reconcile::slot::{Slot, died_by_itself, is_prepared, may_overlap, order, slots};
+use crate::reconcile::slot::serving::AvailabilityGuard;
+use crate::reconcile::slot::{
+    Slot, is_prepared, may_overlap, self_terminated, slots, update_order,
+};
 
 /// How many slots of a service may begin to move in this pass, and who has to stay for its clients; found out when the first
 /// one is to move.
 #[derive(Default)]
-pub(crate) struct Room {
-    left: Option<usize>,
-    serving: Option<Serving>,
+pub(crate) struct DrainBudget {
+    remaining: Option<usize>,
+    serving: Option<AvailabilityGuard>,
 }
 
-impl Room {
+impl DrainBudget {
     fn take(&mut self, pass: &Pass<'_>, service: &Service) -> bool {
-        let left = self.left.get_or_insert_with(|| room(pass, service));
-        let fits = *left > 0;
-        *left = left.saturating_sub(1);
+        let remaining = self.remaining.get_or_insert_with(|| available_parallelism(pass, service));
+        let fits = *remaining > 0;
+        *remaining = remaining.saturating_sub(1);
         fits
     }
 
     /// Whether the slot's task may stop before another one runs in its place.
     fn release(&mut self, pass: &Pass<'_>, service: &Service, slot: &Slot) -> bool {
         let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
-        self.serving.get_or_insert_with(|| Serving::of(pass, service, config)).release(slot)
+        self.serving
+            .get_or_insert_with(|| AvailabilityGuard::for_service(pass, service, config))
+            .release(slot)
     }
 }
 
 /// The update's parallelism without the slots that are on their way already.
-fn room(pass: &Pass<'_>, service: &Service) -> usize {
+fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
     let parallelism = match config.map_or(1, |u| u.parallelism) {
         0 => return usize::MAX,
@@ -49,58 +53,59 @@ fn room(pass: &Pass<'_>, service: &Service) -> usize {
 
 /// Its newest task is to run and does not yet. One that crashes is not on its way: it would hold up the others for ever.
 fn is_moving(tasks: &[&Task]) -> bool {
-    let newest = tasks.iter().rev().find(|t| t.is_wanted() && !t.is_terminal());
-    newest.is_some_and(|t| t.state() < TaskState::Running && t.crashes == 0)
+    let newest = tasks.iter().rev().find(|t| t.should_run() && !t.is_terminal());
+    newest.is_some_and(|t| t.state() < TaskState::Running && t.consecutive_failures == 0)
 }
 
 /// Moves a slot, whose tasks are `tasks` and `living` those as wanted, off its drained node if it has one. The replacement
 /// runs first wherever it can; elsewhere it is there to be started, at least.
-pub(crate) fn leave(
+pub(crate) fn drain_slot(
     pass: &mut Pass<'_>,
     service: &Service,
-    (tasks, living): (&[Task], &[&Task]),
-    room: &mut Room,
+    (tasks, live): (&[Task], &[&Task]),
+    budget: &mut DrainBudget,
     wake: &mut Wake,
 ) {
-    let leaving = |t: &&&Task| NodeCondition::of(pass, t) == NodeCondition::Draining;
-    let draining: Vec<Task> = living.iter().filter(leaving).map(|t| Task::clone(t)).collect();
+    let is_draining = |t: &&&Task| NodeCondition::for_task(pass, t) == NodeCondition::Draining;
+    let draining: Vec<Task> = live.iter().filter(is_draining).map(|t| Task::clone(t)).collect();
     let Some(last) = draining.last() else { return };
-    let staying: Vec<&&Task> = living.iter().filter(|t| !leaving(t)).collect();
-    let due = last.start_after.as_ref().map(to_nanos).filter(|at| *at > pass.now);
-    let waits = due.is_some() && last.state() < TaskState::Running;
-    if waits && staying.is_empty() && !service.is_global() {
+    let remaining: Vec<&&Task> = live.iter().filter(|t| !is_draining(t)).collect();
+    let due = last.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now);
+    let is_delayed = due.is_some() && last.state() < TaskState::Running;
+    if is_delayed && remaining.is_empty() && !service.is_global() {
         // It has crashed, and waits to be started again. That it can do elsewhere, and for as long.
-        draining.iter().for_each(|t| pass.desire(&t.id, TaskState::Shutdown));
+        draining.iter().for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
         return replace(pass, service, last, TaskState::Ready, due);
     }
-    let moves = staying.is_empty() && !service.is_global() && should_restart(last, tasks);
-    let runs = staying.iter().any(|t| t.state() == TaskState::Running);
+    let should_move = remaining.is_empty() && !service.is_global() && should_restart(last, tasks);
+    let is_replaced = remaining.iter().any(|t| t.state() == TaskState::Running);
     // A job begins anew elsewhere: nothing is gained by going on with it here.
-    let stops = (staying.is_empty() && !moves) || service.is_job();
-    let prepared = staying.iter().any(|t| is_prepared(pass, t));
+    let should_stop = (remaining.is_empty() && !should_move) || service.is_job();
+    let prepared = remaining.iter().any(|t| is_prepared(pass, t));
     // The last one that takes requests leaves when another one does.
-    let is_free =
-        |room: &mut Room| runs || service.is_job() || room.release(pass, service, &Slot::of(last));
-    if (runs || stops || prepared) && is_free(room) {
-        draining.iter().for_each(|t| pass.desire(&t.id, TaskState::Shutdown));
+    let can_stop = |budget: &mut DrainBudget| {
+        is_replaced || service.is_job() || budget.release(pass, service, &Slot::for_task(last))
+    };
+    if (is_replaced || should_stop || prepared) && can_stop(budget) {
+        draining.iter().for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
     }
-    if moves && room.take(pass, service) {
-        succeed(pass, service, (last, tasks), wake);
+    if should_move && budget.take(pass, service) {
+        create_replacement(pass, service, (last, tasks), wake);
     }
 }
 
 /// Makes the task that takes over from `last`, one of the slot's `tasks`.
-fn succeed(
+fn create_replacement(
     pass: &mut Pass<'_>,
     service: &Service,
     (last, tasks): (&Task, &[Task]),
     wake: &mut Wake,
 ) {
     let update: Option<&UpdateConfig> = service.spec.as_ref().and_then(|s| s.update.as_ref());
-    let overlaps = order(service, update) == UpdateOrder::StartFirst || may_overlap(service);
+    let overlaps = update_order(service, update) == UpdateOrder::StartFirst || may_overlap(service);
     let desired = if overlaps { TaskState::Running } else { TaskState::Ready };
-    let later = |t: &&Task| pass.age_rank(t) > pass.age_rank(last);
-    match tasks.iter().rfind(|t| later(t) && died_by_itself(t)) {
+    let is_newer = |t: &&Task| pass.age_rank(t) > pass.age_rank(last);
+    match tasks.iter().rfind(|t| is_newer(t) && self_terminated(t)) {
         Some(failed) => retry(pass, service, failed, desired, wake),
         None => replace(pass, service, last, desired, None),
     }

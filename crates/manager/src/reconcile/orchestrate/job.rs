@@ -10,23 +10,23 @@ use swarm_api::{
     service_spec,
 };
 
-use super::global::fitting;
+use super::global::eligible_nodes;
 use crate::reconcile::cron::CronSchedule;
 use crate::reconcile::job;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
-use crate::reconcile::slot::new_task::{make, with_wait};
-use crate::reconcile::slot::node_condition::{NodeCondition, may_run, stop_limit};
+use crate::reconcile::slot::new_task::{create_task, with_delay_flag};
+use crate::reconcile::slot::node_condition::{NodeCondition, may_run, stop_timeout};
 use crate::reconcile::slot::restart_policy::is_occupied;
 use crate::reconcile::slot::{Slot, slots};
 
 /// A scheduled run that begins so much later than it was due says so, nanoseconds.
-const LATE: i64 = 60 * 1_000_000_000;
+const LATE_THRESHOLD: i64 = 60 * 1_000_000_000;
 
 /// Takes the job's runs one step on.
-pub(crate) fn run(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
+pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     let mut service = service.clone();
-    begin_due(pass.now, &mut service, wake);
+    start_due_run(pass.now, &mut service, wake);
     let mut runs = std::mem::take(&mut service.job_status.get_or_insert_default().runs);
     let scheduled = service.schedule().is_some();
     let is_open = |run: &JobRun| match run.state() {
@@ -35,57 +35,62 @@ pub(crate) fn run(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
         RunState::Complete | RunState::Failed => !scheduled,
         RunState::Replaced => false,
     };
-    let free = dismiss(pass, &service, &runs, wake);
+    let can_start = stop_obsolete_runs(pass, &service, &runs, wake);
     for run in runs.iter_mut().filter(|run| is_open(run)) {
-        if free {
+        if can_start {
             advance(pass, &service, run);
         }
     }
     service.job_status.get_or_insert_default().runs = runs;
-    job::forget(&mut service);
+    job::prune_history(&mut service);
     pass.put_service(service);
 }
 
 /// Begins the run that the schedule asks for: one, however often it was due since somebody last looked.
-fn begin_due(now: i64, service: &mut Service, wake: &mut Wake) {
+fn start_due_run(now: i64, service: &mut Service, wake: &mut Wake) {
     let Some(schedule) = service.schedule().cloned() else { return };
     // `control` refuses every other schedule.
-    let Ok(timetable) = CronSchedule::of(&schedule) else { return };
+    let Ok(cron) = CronSchedule::parse(&schedule) else { return };
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
-    let due = status.next_at.as_ref().map(to_nanos);
-    if let Some(at) = due.filter(|at| *at > now) {
-        return wake.at(at);
+    let due = status.next_run_at.as_ref().map(to_nanos);
+    if let Some(time) = due.filter(|time| *time > now) {
+        return wake.at(time);
     }
-    let next = timetable.next_after(now);
-    status.next_at = next.map(from_nanos);
-    next.into_iter().for_each(|at| wake.at(at));
+    let next = cron.next_after(now);
+    status.next_run_at = next.map(from_nanos);
+    next.into_iter().for_each(|time| wake.at(time));
     let Some(due) = due else { return };
-    let times = timetable.count(due, now);
+    let count = cron.count(due, now);
     let active = status.runs.iter_mut().rev().find(|run| run.state() == RunState::Active);
     match active.filter(|_| schedule.concurrency() == Concurrency::Forbid) {
-        Some(run) => run.left_out += times,
-        None => job::begin(service, now, &lateness(&timetable, due, now, times)),
+        Some(run) => run.skipped += count,
+        None => job::start_run(service, now, &late_message(&cron, due, now, count)),
     }
 }
 
-fn lateness(timetable: &CronSchedule, due: i64, now: i64, times: u64) -> String {
-    let since = timetable.words(due);
-    match times {
-        0 | 1 if now - due < LATE => String::new(),
+fn late_message(cron: &CronSchedule, due: i64, now: i64, count: u64) -> String {
+    let since = cron.format_time(due);
+    match count {
+        0 | 1 if now - due < LATE_THRESHOLD => String::new(),
         0 | 1 => format!("was due at {since}, while no manager led"),
-        _ => format!("was due {times} times since {since}, while no manager led, and runs once"),
+        _ => format!("was due {count} times since {since}, while no manager led, and runs once"),
     }
 }
 
 /// Ends the tasks of runs that are over for another's sake, and lets go of those that nobody remembers. Returns whether a
 /// run may have tasks: not before the former ones have stopped, or one job would run twice.
-fn dismiss(pass: &mut Pass<'_>, service: &Service, runs: &[JobRun], wake: &mut Wake) -> bool {
+fn stop_obsolete_runs(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    runs: &[JobRun],
+    wake: &mut Wake,
+) -> bool {
     let state = |task: &Task| {
         runs.iter().find(|run| run.iteration == task.job_iteration).map(JobRun::state)
     };
-    let mut leave = Vec::new();
+    let mut to_stop = Vec::new();
     let mut free_at = None;
-    let began = runs.last().and_then(|run| run.started_at.as_ref()).map_or(0, to_nanos);
+    let started_at = runs.last().and_then(|run| run.started_at.as_ref()).map_or(0, to_nanos);
     for task in pass.tasks_of_service(&service.id) {
         let desired = match state(task) {
             None => TaskState::Remove,
@@ -93,51 +98,51 @@ fn dismiss(pass: &mut Pass<'_>, service: &Service, runs: &[JobRun], wake: &mut W
             Some(_) => continue,
         };
         if may_run(pass, task) {
-            free_at = free_at.max(Some(began.saturating_add(stop_limit(task))));
+            free_at = free_at.max(Some(started_at.saturating_add(stop_timeout(task))));
         }
-        leave.push((task.id.clone(), desired));
+        to_stop.push((task.id.clone(), desired));
     }
-    leave.iter().for_each(|(id, desired)| pass.desire(id, *desired));
-    let held = free_at.filter(|at| *at > pass.now);
-    held.into_iter().for_each(|at| wake.at(at));
-    held.is_none()
+    to_stop.iter().for_each(|(id, desired)| pass.raise_desired_state(id, *desired));
+    let blocked_until = free_at.filter(|time| *time > pass.now);
+    blocked_until.into_iter().for_each(|time| wake.at(time));
+    blocked_until.is_none()
 }
 
 /// The slots of one run.
 #[derive(Default)]
-struct Tally {
+struct RunProgress {
     /// Slots that need no new task.
     occupied: BTreeSet<Slot>,
     /// Slots whose task has yet to end.
     live: u64,
     /// Slots whose task ended with success.
-    delivered: u64,
+    completed: u64,
     /// What became of the last task of a slot that is given up.
-    given_up: Option<String>,
+    failure: Option<String>,
 }
 
-impl Tally {
-    fn of(pass: &Pass<'_>, service: &Service, run: &JobRun) -> Tally {
-        let mut tally = Tally::default();
+impl RunProgress {
+    fn new(pass: &Pass<'_>, service: &Service, run: &JobRun) -> RunProgress {
+        let mut progress = RunProgress::default();
         for (slot, tasks) in slots(pass, &service.id) {
             if slot.run != run.iteration || !is_occupied(&tasks) {
                 continue;
             }
-            let lives = |t: &&&Task| {
-                t.is_wanted()
+            let is_live = |t: &&&Task| {
+                t.should_run()
                     && !t.is_terminal()
-                    && NodeCondition::of(pass, t) != NodeCondition::Down
+                    && NodeCondition::for_task(pass, t) != NodeCondition::Down
             };
             if tasks.iter().any(|t| t.has_finished_job()) {
-                tally.delivered += 1;
-            } else if tasks.iter().any(|t| lives(&t)) {
-                tally.live += 1;
+                progress.completed += 1;
+            } else if tasks.iter().any(|t| is_live(&t)) {
+                progress.live += 1;
             } else if let Some(last) = tasks.last() {
-                tally.given_up = Some(failure_reason(pass, last));
+                progress.failure = Some(failure_reason(pass, last));
             }
-            tally.occupied.insert(slot);
+            progress.occupied.insert(slot);
         }
-        tally
+        progress
     }
 }
 
@@ -148,55 +153,57 @@ fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
         return format!("{name}: node {host} went down before it ended");
     }
     let status = task.status.clone().unwrap_or_default();
-    let why = if status.err.is_empty() { status.message } else { status.err };
-    format!("{name}: {why}")
+    let reason = if status.err.is_empty() { status.message } else { status.err };
+    format!("{name}: {reason}")
 }
 
 /// Fills the run's slots as far as they may be filled at a time, and notes when nothing is left to do.
 fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
-    let tally = Tally::of(pass, service, run);
+    let progress = RunProgress::new(pass, service, run);
     let vacant: Vec<Slot> = match service.spec.as_ref().and_then(|s| s.mode.as_ref()) {
-        Some(service_spec::Mode::ReplicatedJob(mode)) => numbered(*mode, run.iteration, &tally),
-        _ => fitting(pass, service)
+        Some(service_spec::Mode::ReplicatedJob(mode)) => {
+            vacant_slots(*mode, run.iteration, &progress)
+        }
+        _ => eligible_nodes(pass, service)
             .into_iter()
-            .filter(|(_, takes_new)| *takes_new)
+            .filter(|(_, is_available)| *is_available)
             .map(|(node_id, _)| Slot { run: run.iteration, number: 0, node_id })
-            .filter(|slot| !tally.occupied.contains(slot))
+            .filter(|slot| !progress.occupied.contains(slot))
             .collect(),
     };
     let by_slot = slots(pass, &service.id);
-    let made: Vec<(Slot, bool)> =
-        vacant.into_iter().map(|slot| with_wait(pass, &by_slot, slot)).collect();
+    let to_create: Vec<(Slot, bool)> =
+        vacant.into_iter().map(|slot| with_delay_flag(pass, &by_slot, slot)).collect();
     drop(by_slot);
-    for (slot, waits) in &made {
-        make(pass, service, slot, *waits);
+    for (slot, delayed) in &to_create {
+        create_task(pass, service, slot, *delayed);
     }
-    if tally.live > 0 || !made.is_empty() {
+    if progress.live > 0 || !to_create.is_empty() {
         if run.state() != RunState::Active {
             run.set_state(RunState::Active);
-            run.ended_at = None;
+            run.finished_at = None;
         }
         return;
     }
-    let (state, message) = match tally.given_up {
+    let (state, message) = match progress.failure {
         None => (RunState::Complete, run.message.clone()),
         Some(last) => {
-            let (done, all) = (tally.delivered, tally.occupied.len());
-            (RunState::Failed, format!("{done} of {all} tasks completed; {last}"))
+            let (done, total) = (progress.completed, progress.occupied.len());
+            (RunState::Failed, format!("{done} of {total} tasks completed; {last}"))
         }
     };
     if run.state() != state {
-        job::end(run, pass.now, state, message);
+        job::finish_run(run, pass.now, state, message);
     }
 }
 
 /// The lowest free numbers, as many as may run beside the present ones.
-fn numbered(mode: ReplicatedJobMode, run: u64, tally: &Tally) -> Vec<Slot> {
-    let room =
-        usize::try_from(mode.max_concurrent.saturating_sub(tally.live)).unwrap_or(usize::MAX);
+fn vacant_slots(mode: ReplicatedJobMode, run: u64, progress: &RunProgress) -> Vec<Slot> {
+    let capacity =
+        usize::try_from(mode.max_concurrent.saturating_sub(progress.live)).unwrap_or(usize::MAX);
     (1..=mode.total_completions)
         .map(|number| Slot { run, number, node_id: String::new() })
-        .filter(|slot| !tally.occupied.contains(slot))
-        .take(room)
+        .filter(|slot| !progress.occupied.contains(slot))
+        .take(capacity)
         .collect()
 }

@@ -6,58 +6,62 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::slots;
 
 /// Tasks kept per slot at most, whatever the cluster and the restart policy ask for.
-const MAX_KEPT: usize = 100;
+const MAX_HISTORY: usize = 100;
 /// Tasks kept beyond that while an update counts its failures.
-const UPDATE_EVIDENCE: usize = 16;
+const UPDATE_EXTRA_HISTORY: usize = 16;
 
 /// Tasks that no node ever got and nobody wants any more have ended.
-pub(crate) fn settle(pass: &mut Pass<'_>, service_id: &str) {
-    let never_ran = |t: &&Task| !t.is_wanted() && t.state() < TaskState::Assigned;
+pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
+    let never_ran = |t: &&Task| !t.should_run() && t.state() < TaskState::Assigned;
     let ids: Vec<String> =
         pass.tasks_of_service(service_id).filter(never_ran).map(|t| t.id.clone()).collect();
     for id in ids {
-        pass.observe(&id, TaskState::Shutdown, "shut down before it was assigned to a node");
+        pass.set_observed_state(
+            &id,
+            TaskState::Shutdown,
+            "shut down before it was assigned to a node",
+        );
     }
 }
 
 /// Removes what is not kept of the service's tasks; `None` if the service itself is gone.
 pub(crate) fn reap(pass: &mut Pass<'_>, service_id: &str, service: Option<&Service>) {
     let removable = |t: &&Task| t.desired_state() >= TaskState::Remove && t.is_terminal();
-    let mut gone: Vec<String> =
+    let mut to_delete: Vec<String> =
         pass.tasks_of_service(service_id).filter(removable).map(|t| t.id.clone()).collect();
     if let Some(service) = service {
-        let limit = limit(pass, service);
+        let limit = history_limit(pass, service);
         for tasks in slots(pass, service_id).values() {
-            let kept = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
-            let kept: Vec<&Task> = kept.copied().collect();
-            let excess = kept.len().saturating_sub(limit);
-            let dead = kept.into_iter().filter(|t| t.is_terminal() && !t.is_wanted());
-            gone.extend(dead.take(excess).map(|t| t.id.clone()));
+            let retained = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
+            let retained: Vec<&Task> = retained.copied().collect();
+            let excess = retained.len().saturating_sub(limit);
+            let dead = retained.into_iter().filter(|t| t.is_terminal() && !t.should_run());
+            to_delete.extend(dead.take(excess).map(|t| t.id.clone()));
         }
     }
-    gone.iter().for_each(|id| pass.remove_task(id));
+    to_delete.iter().for_each(|id| pass.remove_task(id));
 }
 
 /// Tasks kept per slot. Restart attempts within a window are counted from the tasks, so as many are kept as are needed for
 /// that.
-fn limit(pass: &Pass<'_>, service: &Service) -> usize {
+fn history_limit(pass: &Pass<'_>, service: &Service) -> usize {
     let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
     let history = spec.map_or(defaults::TASK_HISTORY, |s| s.task_history_limit);
     // Below 0: all, as far as there is room for them.
-    let history = usize::try_from(history).unwrap_or(MAX_KEPT);
+    let history = usize::try_from(history).unwrap_or(MAX_HISTORY);
     let restart: RestartPolicy = service.task_spec().and_then(|t| t.restart).unwrap_or_default();
     let base = match usize::try_from(restart.max_attempts).unwrap_or(usize::MAX) {
         0 => history,
         attempts => attempts.saturating_add(1),
     };
     let update = service.spec.as_ref().and_then(|s| s.update.as_ref());
-    let counts = match service.update_state() {
+    let tracks_failures = match service.update_state() {
         UpdateState::Updating => {
             update.is_none_or(|u| u.failure_action() != FailureAction::FailureContinue)
         }
         UpdateState::RollbackStarted => true,
         _ => false,
     };
-    let base = base.min(MAX_KEPT);
-    if counts { base + UPDATE_EVIDENCE } else { base }
+    let base = base.min(MAX_HISTORY);
+    if tracks_failures { base + UPDATE_EXTRA_HISTORY } else { base }
 }

@@ -6,7 +6,7 @@ use swarm_api::{Config, Secret, ServiceSpec, name};
 use crate::reconcile::pass::Pass;
 
 /// The first secret, config or network of the spec that is gone, in words.
-pub(crate) fn missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String> {
     let task = spec.task.as_ref()?;
     let networks = task.networks.iter().map(|n| n.target.as_str());
     let mut networks = networks.filter(|id| !name::is_node_network(id));

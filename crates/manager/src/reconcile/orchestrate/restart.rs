@@ -6,92 +6,97 @@ use swarm_api::{Service, Task, TaskState};
 
 use super::clock_skew;
 use super::drain;
-use super::drain::Room;
+use super::drain::DrainBudget;
 use super::update;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
 use crate::reconcile::slot::new_task::replace;
 use crate::reconcile::slot::node_condition::{
-    NodeCondition, free_at, is_node_lost, lease_end, may_run,
+    NodeCondition, is_node_lost, lease_expiry, may_run, stop_deadline,
 };
 use crate::reconcile::slot::restart_policy::{restart_delay, should_restart};
 use crate::reconcile::slot::up_to_date::matches_spec;
-use crate::reconcile::slot::{ended_untold, goal, slots, takes_turn};
+use crate::reconcile::slot::{exited_unexpectedly, is_stop_first, slots, target_state};
 
 /// Lets go of tasks that ended or lost their node, and makes their replacements.
 pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     clock_skew::correct(pass, &service.id);
     let by_slot: Vec<Vec<Task>> = slots(pass, &service.id)
         .into_values()
-        .filter(|tasks| tasks.iter().any(|t| needs_care(pass, t)))
+        .filter(|tasks| tasks.iter().any(|t| needs_attention(pass, t)))
         .map(|tasks| tasks.into_iter().cloned().collect())
         .collect();
-    let mut room = Room::default();
+    let mut budget = DrainBudget::default();
     for tasks in by_slot {
-        restart_slot(pass, service, &tasks, &mut room, wake);
+        restart_slot(pass, service, &tasks, &mut budget, wake);
     }
 }
 
-fn needs_care(pass: &Pass<'_>, task: &Task) -> bool {
+fn needs_attention(pass: &Pass<'_>, task: &Task) -> bool {
     if task.has_finished_job() {
         return false;
     }
-    let unsteady = NodeCondition::of(pass, task) != NodeCondition::Healthy;
-    (task.is_wanted() && (task.is_terminal() || unsteady))
-        || (!task.is_terminal() && NodeCondition::of(pass, task) == NodeCondition::Gone)
+    let node_unhealthy = NodeCondition::for_task(pass, task) != NodeCondition::Healthy;
+    (task.should_run() && (task.is_terminal() || node_unhealthy))
+        || (!task.is_terminal() && NodeCondition::for_task(pass, task) == NodeCondition::Removed)
 }
 
 fn restart_slot(
     pass: &mut Pass<'_>,
     service: &Service,
     tasks: &[Task],
-    room: &mut Room,
+    budget: &mut DrainBudget,
     wake: &mut Wake,
 ) {
     let global = service.is_global();
     for task in tasks.iter().filter(|t| !t.is_terminal()) {
-        if NodeCondition::of(pass, task) == NodeCondition::Gone {
-            pass.observe(&task.id, TaskState::Orphaned, "its node was removed from the swarm");
+        if NodeCondition::for_task(pass, task) == NodeCondition::Removed {
+            pass.set_observed_state(
+                &task.id,
+                TaskState::Orphaned,
+                "its node was removed from the swarm",
+            );
         }
     }
-    let is_lost = |t: &Task| match NodeCondition::of(pass, t) {
+    let is_lost = |t: &Task| match NodeCondition::for_task(pass, t) {
         // A global task can run nowhere else: if its node comes back, it is still there.
         NodeCondition::Down => !global,
-        NodeCondition::Gone => true,
+        NodeCondition::Removed => true,
         NodeCondition::Healthy | NodeCondition::Draining => false,
     };
-    let wanted: Vec<&Task> =
-        tasks.iter().filter(|t| t.is_wanted() && !t.has_finished_job()).collect();
-    let (ended, living): (Vec<&Task>, Vec<&Task>) =
-        wanted.into_iter().partition(|t| t.is_terminal() || is_lost(t));
-    if living.is_empty()
-        && let Some(at) = ended.last().and_then(|last| early_end(pass, last, tasks))
+    let active: Vec<&Task> =
+        tasks.iter().filter(|t| t.should_run() && !t.has_finished_job()).collect();
+    let (terminated, live): (Vec<&Task>, Vec<&Task>) =
+        active.into_iter().partition(|t| t.is_terminal() || is_lost(t));
+    if live.is_empty()
+        && let Some(time) =
+            terminated.last().and_then(|last| deferred_restart_time(pass, last, tasks))
     {
-        return wake.at(at);
+        return wake.at(time);
     }
-    for task in &ended {
-        pass.desire(&task.id, TaskState::Shutdown);
+    for task in &terminated {
+        pass.raise_desired_state(&task.id, TaskState::Shutdown);
     }
-    if !living.is_empty() {
-        drain::leave(pass, service, (tasks, &living), room, wake);
-    } else if let Some(last) = ended.last()
+    if !live.is_empty() {
+        drain::drain_slot(pass, service, (tasks, &live), budget, wake);
+    } else if let Some(last) = terminated.last()
         && should_restart(last, tasks)
-        && (!global || NodeCondition::of(pass, last) == NodeCondition::Healthy)
+        && (!global || NodeCondition::for_task(pass, last) == NodeCondition::Healthy)
     {
         let start_after = pass.now.saturating_add(restart_delay(pass, last));
-        let start_after = start_after.max(lease_end(pass, last).unwrap_or(start_after));
+        let start_after = start_after.max(lease_expiry(pass, last).unwrap_or(start_after));
         replace(pass, service, last, TaskState::Ready, Some(start_after));
     }
 }
 
 /// When the task was to start, if it ended before that: it failed while it was prepared, for want of its image perhaps.
 /// Replaced only then, or its slot would spin as fast as preparing fails.
-fn early_end(pass: &Pass<'_>, task: &Task, slot: &[Task]) -> Option<i64> {
-    let due = task.start_after.as_ref().map(to_nanos).filter(|at| *at > pass.now)?;
-    let spins = ended_untold(task)
-        && NodeCondition::of(pass, task) == NodeCondition::Healthy
+fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot: &[Task]) -> Option<i64> {
+    let due = task.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now)?;
+    let would_spin = exited_unexpectedly(task)
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
         && should_restart(task, slot);
-    spins.then_some(due)
+    would_spin.then_some(due)
 }
 
 /// Lets go of tasks that their slot does not need: it has at most one task that is to stay, on firm ground and of the spec
@@ -100,66 +105,67 @@ fn early_end(pass: &Pass<'_>, task: &Task, slot: &[Task]) -> Option<i64> {
 pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
     for tasks in slots(pass, &service.id).values() {
-        let living = tasks.iter().filter(|t| t.is_wanted() && !t.is_terminal());
-        let mut living: Vec<&&Task> = living.collect();
-        if living.len() < 2 {
+        let live = tasks.iter().filter(|t| t.should_run() && !t.is_terminal());
+        let mut live: Vec<&&Task> = live.collect();
+        if live.len() < 2 {
             continue;
         }
         // Best last: it runs, or was made last.
-        living.sort_by_key(|t| t.state() == TaskState::Running);
-        let firm = |t: &Task| NodeCondition::of(pass, t) == NodeCondition::Healthy;
-        let clean = |t: &Task| matches_spec(pass, service, t);
+        live.sort_by_key(|t| t.state() == TaskState::Running);
+        let on_healthy_node = |t: &Task| NodeCondition::for_task(pass, t) == NodeCondition::Healthy;
+        let up_to_date = |t: &Task| matches_spec(pass, service, t);
         // While an update is paused, a slot may have none: then one of the old spec stays.
-        let renewed = living.iter().any(|t| firm(t) && clean(t));
-        let lasting = |t: &&&Task| firm(t) && (clean(t) || !renewed);
-        let (new, old): (Vec<&&Task>, Vec<&&Task>) = living.into_iter().partition(lasting);
+        let has_up_to_date = live.iter().any(|t| on_healthy_node(t) && up_to_date(t));
+        let is_long_lived = |t: &&&Task| on_healthy_node(t) && (up_to_date(t) || !has_up_to_date);
+        let (new, old): (Vec<&&Task>, Vec<&&Task>) = live.into_iter().partition(is_long_lived);
         for mut group in [new, old] {
             group.pop();
             surplus.extend(group.into_iter().map(|t| t.id.clone()));
         }
     }
-    surplus.iter().for_each(|id| pass.desire(id, TaskState::Shutdown));
+    surplus.iter().for_each(|id| pass.raise_desired_state(id, TaskState::Shutdown));
 }
 
 /// Lets waiting replacements run: their delay is over, and what held their slot has stopped.
 pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     let mut due = Vec::new();
-    let mut room = None;
+    let mut remaining = None;
     for tasks in slots(pass, &service.id).values() {
-        let waiting = tasks
-            .iter()
-            .filter(|t| t.desired_state() == TaskState::Ready && !t.is_terminal() && t.is_wanted());
+        let waiting = tasks.iter().filter(|t| {
+            t.desired_state() == TaskState::Ready && !t.is_terminal() && t.should_run()
+        });
         for task in waiting {
             let earlier = tasks.iter().take_while(|t| t.id != task.id);
-            let relieves = earlier.copied().any(|t| goes_on(pass, t));
+            let has_predecessor = earlier.copied().any(|t| is_active(pass, t));
             // The other one is told to stop when this one is prepared. Whether both can run for a moment is known once it has a
             // node.
-            let is_placed = task.state() >= TaskState::Assigned;
-            if relieves && (takes_turn(service, task) || !is_placed) {
+            let is_assigned = task.state() >= TaskState::Assigned;
+            if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
                 continue;
             }
             let free_at = tasks
                 .iter()
-                .filter(|t| !relieves && !t.is_wanted() && may_run(pass, t))
-                .map(|t| free_at(pass, t))
+                .filter(|t| !has_predecessor && !t.should_run() && may_run(pass, t))
+                .map(|t| stop_deadline(pass, t))
                 .max();
             let start_after = task.start_after.as_ref().map(to_nanos);
             match start_after.max(free_at) {
-                Some(at) if at > pass.now => wake.at(at),
+                Some(time) if time > pass.now => wake.at(time),
                 // Those that follow a failed one are restarts, which have a pace of their own.
-                _ if relieves && task.restarts == 0 => {
-                    let room = room.get_or_insert_with(|| update::room_beside(pass, service));
-                    due.extend((*room > 0).then(|| task.id.clone()));
-                    *room = room.saturating_sub(1);
+                _ if has_predecessor && task.restart_count == 0 => {
+                    let remaining = remaining
+                        .get_or_insert_with(|| update::start_first_capacity(pass, service));
+                    due.extend((*remaining > 0).then(|| task.id.clone()));
+                    *remaining = remaining.saturating_sub(1);
                 }
                 _ => due.push(task.id.clone()),
             }
         }
     }
-    due.iter().for_each(|id| pass.desire(id, goal(service)));
+    due.iter().for_each(|id| pass.raise_desired_state(id, target_state(service)));
 }
 
 /// It runs or is to run, on a node that is there.
-fn goes_on(pass: &Pass<'_>, task: &Task) -> bool {
-    task.is_wanted() && !task.is_terminal() && !is_node_lost(pass, task)
+fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
+    task.should_run() && !task.is_terminal() && !is_node_lost(pass, task)
 }

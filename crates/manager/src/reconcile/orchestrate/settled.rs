@@ -18,13 +18,13 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_updating()
         || service.is_global()
         || service.is_job()
-        || depends_on::is_held(service)
+        || depends_on::is_blocked(service)
     {
         return false;
     }
     let mut slots = Vec::new();
     for task in pass.tasks_of_service(&service.id) {
-        if !stays(pass, service, task) {
+        if !is_stable(pass, service, task) {
             return false;
         }
         slots.push(task.slot);
@@ -36,21 +36,21 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
 }
 
 /// The task is to run, of the service's present spec, and its node is there for it.
-fn stays(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task.desired_state() == TaskState::Running
         && !task.is_terminal()
         && task.spec_version == service.spec_version
-        && NodeCondition::of(pass, task) == NodeCondition::Healthy
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
         && matches_spec(pass, service, task)
 }
 
 /// Whether the task has only come further on its way to run.
 pub(crate) fn is_progress(old: &Task, new: &Task) -> bool {
-    old.is_on_node() && new.is_on_node() && is_same_otherwise(old, new)
+    old.is_on_node() && new.is_on_node() && eq_ignoring_status(old, new)
 }
 
 /// Whether nothing differs but what its node reports. Names every field: a new one is not to be forgotten here.
-fn is_same_otherwise(old: &Task, new: &Task) -> bool {
+fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
     let Task {
         status: _,
         start_after: _,
@@ -67,11 +67,11 @@ fn is_same_otherwise(old: &Task, new: &Task) -> bool {
         networks,
         endpoint,
         job_iteration,
-        restarts,
-        crashes,
-        claimed,
-        moved_because,
-        waits_because,
+        restart_count,
+        consecutive_failures,
+        assigned_generic_resources,
+        eviction_reason,
+        stop_first_reason,
         userns,
         docker_socket,
         dns_scoped,
@@ -82,15 +82,15 @@ fn is_same_otherwise(old: &Task, new: &Task) -> bool {
         && *node_id == old.node_id
         && *service_id == old.service_id
         && (*spec_version, *slot, *job_iteration) == (old.spec_version, old.slot, old.job_iteration)
-        && (*restarts, *crashes) == (old.restarts, old.crashes)
-        && *moved_because == old.moved_because
+        && (*restart_count, *consecutive_failures) == (old.restart_count, old.consecutive_failures)
+        && *eviction_reason == old.eviction_reason
         && *image_access == old.image_access
-        && *waits_because == old.waits_because
+        && *stop_first_reason == old.stop_first_reason
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
         && *dns_scoped == old.dns_scoped
         && *networks == old.networks
         && *endpoint == old.endpoint
-        && *claimed == old.claimed
+        && *assigned_generic_resources == old.assigned_generic_resources
         && *service_annotations == old.service_annotations
         && *spec == old.spec
 }

@@ -9,37 +9,37 @@ mod status;
 
 use std::time::Duration;
 
-use swarm_api::port::meet;
+use swarm_api::port::conflicts_on_host;
 use swarm_api::time::{nanos, or_default, to_nanos};
 use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState, defaults};
 
-use self::slot::{SlotUpdate, slots_of};
-use self::status::{begin, tell};
+use self::slot::{SlotUpdate, slot_updates};
+use self::status::{mark_started, set_progress_message};
 use super::depends_on;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
-use crate::reconcile::slot::new_task::{make_desired, retry};
+use crate::reconcile::slot::new_task::{create_with_state, retry};
 use crate::reconcile::slot::node_condition::NodeCondition;
-use crate::reconcile::slot::serving::{Serving, Standing, standing_of};
+use crate::reconcile::slot::serving::{AvailabilityGuard, SlotAvailability, task_availability};
 use crate::reconcile::slot::up_to_date::matches_spec;
-use crate::reconcile::slot::{died_by_itself, is_prepared, status_at, takes_turn};
+use crate::reconcile::slot::{is_prepared, is_stop_first, self_terminated, status_at};
 
 /// How far the update of a slot is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pace {
+enum SlotPhase {
     /// Its update has not begun, or is over.
-    Free,
+    Idle,
     /// Its new task has no node yet.
-    Waits,
+    Pending,
     /// It is being updated until the state of its task changes.
-    Moves,
+    InProgress,
     /// It is being updated until this time, nanoseconds since the epoch.
-    Until(i64),
+    DelayedUntil(i64),
 }
 
-impl Pace {
-    fn is_under_way(self) -> bool {
-        matches!(self, Pace::Moves | Pace::Until(_))
+impl SlotPhase {
+    fn is_in_progress(self) -> bool {
+        matches!(self, SlotPhase::InProgress | SlotPhase::DelayedUntil(_))
     }
 }
 
@@ -53,17 +53,17 @@ struct Update<'s> {
 /// Tasks that nothing would change about are of the service's present version, whichever they were made for: they are up
 /// to date, and everybody can see it.
 pub(crate) fn adopt(pass: &mut Pass<'_>, service: &Service) {
-    let other = |t: &&Task| t.is_wanted() && t.spec_version != service.spec_version;
+    let has_old_version = |t: &&Task| t.should_run() && t.spec_version != service.spec_version;
     let adopted: Vec<String> = pass
         .tasks_of_service(&service.id)
-        .filter(other)
+        .filter(has_old_version)
         .filter(|t| matches_spec(pass, service, t))
         .map(|t| t.id.clone())
         .collect();
     for id in adopted {
         pass.edit_task(&id, |t| {
             t.spec_version = service.spec_version;
-            t.restarts = 0;
+            t.restart_count = 0;
         });
     }
 }
@@ -76,52 +76,53 @@ pub(crate) fn update(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
         UpdateState::UpdateNone | UpdateState::UpdateCompleted | UpdateState::RollbackCompleted => {
             // The common case, on every pass: nothing is out of date.
             if pass.tasks_of_service(&service.id).all(|t| matches_spec(pass, service, t))
-                || !slots_of(pass, service, pass.view.version())
+                || !slot_updates(pass, service, pass.view.version())
                     .iter()
                     .any(|s| s.is_dirty || !s.old.is_empty())
             {
                 return;
             }
-            begin(pass, service);
+            mark_started(pass, service);
         }
     }
     let Some(service) = pass.service(&service.id).cloned() else { return };
-    let held = depends_on::waits_for(pass, &service);
-    tell(pass, &service, held.as_deref());
-    if held.is_some() {
+    let wait_reason = depends_on::wait_reason(pass, &service);
+    set_progress_message(pass, &service, wait_reason.as_deref());
+    if wait_reason.is_some() {
         return;
     }
     let Some(service) = pass.service(&service.id).cloned() else { return };
-    let update = Update::of(&service, pass.now);
-    if let Some(last) = update.advance(pass, wake) {
-        let why = format!("{last} alone takes requests, and is replaced when another task does");
-        tell(pass, &service, Some(&why));
+    let update = Update::new(&service, pass.now);
+    if let Some(last_serving) = update.advance(pass, wake) {
+        let reason =
+            format!("{last_serving} alone takes requests, and is replaced when another task does");
+        set_progress_message(pass, &service, Some(&reason));
     }
 }
 
 /// In how many slots more a new task may run beside the old one. New tasks that waited for a node may all have one at once.
-pub(crate) fn room_beside(pass: &Pass<'_>, service: &Service) -> usize {
+pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize {
     let Some(status) = service.update_status.as_ref() else { return usize::MAX };
     if !matches!(status.state(), UpdateState::Updating | UpdateState::RollbackStarted) {
         return usize::MAX;
     }
-    let update = Update::of(service, pass.now);
-    let has_begun = |slot: &SlotUpdate| match update.pace(pass, slot) {
-        Pace::Until(_) => true,
+    let update = Update::new(service, pass.now);
+    let has_started = |slot: &SlotUpdate| match update.phase(pass, slot) {
+        SlotPhase::DelayedUntil(_) => true,
         // Where there is no old one, as in a slot that was added, nobody is relieved.
-        Pace::Moves => {
+        SlotPhase::InProgress => {
             // One that was lost with its node, or drained, has begun nothing.
-            let starts = |t: &Task| t.is_wanted() && t.desired_state() > TaskState::Ready;
-            !slot.old.is_empty() && slot.made.iter().any(starts)
+            let starts = |t: &Task| t.should_run() && t.desired_state() > TaskState::Ready;
+            !slot.old.is_empty() && slot.created.iter().any(starts)
         }
-        Pace::Free | Pace::Waits => false,
+        SlotPhase::Idle | SlotPhase::Pending => false,
     };
-    let slots = slots_of(pass, service, status.started_index);
-    update.parallelism().saturating_sub(slots.iter().filter(|slot| has_begun(slot)).count())
+    let slots = slot_updates(pass, service, status.started_index);
+    update.parallelism().saturating_sub(slots.iter().filter(|slot| has_started(slot)).count())
 }
 
 impl<'s> Update<'s> {
-    fn of(service: &'s Service, now: i64) -> Update<'s> {
+    fn new(service: &'s Service, now: i64) -> Update<'s> {
         let status = service.update_status.as_ref();
         let rolling_back = status.is_some_and(|s| s.state() == UpdateState::RollbackStarted);
         let parallelism = defaults::UPDATE_PARALLELISM;
@@ -141,42 +142,43 @@ impl<'s> Update<'s> {
     /// Returns the task, if there is one, that has to stay until another one takes requests.
     fn advance(&self, pass: &mut Pass<'_>, wake: &mut Wake) -> Option<String> {
         let started_index = self.service.update_status.as_ref().map_or(0, |s| s.started_index);
-        let slots = slots_of(pass, self.service, started_index);
+        let slots = slot_updates(pass, self.service, started_index);
         if let Some(failed) = self.too_many_failures(&slots) {
             self.fail(pass, &failed);
             return None;
         }
-        let paces: Vec<Pace> = slots.iter().map(|slot| self.pace(pass, slot)).collect();
-        for pace in &paces {
-            if let Pace::Until(at) = pace {
-                wake.at(*at);
+        let phases: Vec<SlotPhase> = slots.iter().map(|slot| self.phase(pass, slot)).collect();
+        for phase in &phases {
+            if let SlotPhase::DelayedUntil(time) = phase {
+                wake.at(*time);
             }
         }
-        let at_once = |of: &dyn Fn(&SlotUpdate, Pace) -> bool| {
-            let count = slots.iter().zip(&paces).filter(|(slot, pace)| of(slot, **pace)).count();
+        let capacity = |matches: &dyn Fn(&SlotUpdate, SlotPhase) -> bool| {
+            let count =
+                slots.iter().zip(&phases).filter(|(slot, phase)| matches(slot, **phase)).count();
             self.parallelism().saturating_sub(count)
         };
-        let room = at_once(&|slot, pace| slot.old.is_empty() && pace.is_under_way());
-        let last = self.supersede_all(pass, slots.iter().zip(&paces), room);
-        let (lost, mut dirty): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
-            slots.iter().filter(|s| s.is_dirty).partition(|s| s.is_given_up());
+        let remaining = capacity(&|slot, phase| slot.old.is_empty() && phase.is_in_progress());
+        let last_serving = self.supersede_all(pass, slots.iter().zip(&phases), remaining);
+        let (abandoned, mut dirty): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
+            slots.iter().filter(|s| s.is_dirty).partition(|s| s.is_abandoned());
         // Those that failed keep nobody waiting. Then, what does not run serves nobody: it goes first.
-        let failures = |s: &SlotUpdate| s.made.iter().filter(|t| died_by_itself(t)).count();
-        let runs = |s: &SlotUpdate| s.old.iter().any(|t| t.state() == TaskState::Running);
-        dirty.sort_by_key(|s| (failures(s), runs(s)));
-        for slot in dirty.iter().take(at_once(&|_, pace| pace.is_under_way())) {
+        let failures = |s: &SlotUpdate| s.created.iter().filter(|t| self_terminated(t)).count();
+        let is_running = |s: &SlotUpdate| s.old.iter().any(|t| t.state() == TaskState::Running);
+        dirty.sort_by_key(|s| (failures(s), is_running(s)));
+        for slot in dirty.iter().take(capacity(&|_, phase| phase.is_in_progress())) {
             self.start(pass, slot, wake);
         }
-        let is_over = |(slot, pace): (&SlotUpdate, &Pace)| {
-            *pace == Pace::Free && (slot.old.is_empty() || slot.is_given_up())
+        let is_done = |(slot, phase): (&SlotUpdate, &SlotPhase)| {
+            *phase == SlotPhase::Idle && (slot.old.is_empty() || slot.is_abandoned())
         };
-        if dirty.is_empty() && slots.iter().zip(&paces).all(is_over) {
-            match lost.iter().flat_map(|slot| &slot.made).next_back() {
+        if dirty.is_empty() && slots.iter().zip(&phases).all(is_done) {
+            match abandoned.iter().flat_map(|slot| &slot.created).next_back() {
                 Some(failed) => self.pause(pass, &failed.slot_name()),
                 None => self.finish(pass, &slots, wake),
             }
         }
-        last
+        last_serving
     }
 
     /// Old tasks go when the new ones of their slots run, or are there to be started if they have to wait for that; of the
@@ -184,65 +186,70 @@ impl<'s> Update<'s> {
     fn supersede_all<'p>(
         &self,
         pass: &mut Pass<'_>,
-        slots: impl Iterator<Item = (&'p SlotUpdate, &'p Pace)>,
-        mut room: usize,
+        slots: impl Iterator<Item = (&'p SlotUpdate, &'p SlotPhase)>,
+        mut remaining: usize,
     ) -> Option<String> {
-        let mut serving = Serving::of(pass, self.service, Some(&self.config));
-        let mut last = None;
-        for (slot, pace) in slots.filter(|(slot, _)| !slot.old.is_empty()) {
-            let runs = slot.new.iter().any(|t| t.state() == TaskState::Running);
-            let waits = |t: &Task| is_prepared(pass, t) && takes_turn(self.service, t);
+        let mut serving = AvailabilityGuard::for_service(pass, self.service, Some(&self.config));
+        let mut last_serving = None;
+        for (slot, phase) in slots.filter(|(slot, _)| !slot.old.is_empty()) {
+            let is_running = slot.new.iter().any(|t| t.state() == TaskState::Running);
+            let is_ready = |t: &Task| is_prepared(pass, t) && is_stop_first(self.service, t);
             // Two services may change their ports with each other: each would wait for the other one's old task.
-            let gives = *pace == Pace::Waits && slot.old.iter().any(|t| self.gives_up_ports(t));
-            let is_due = (gives || slot.new.iter().any(waits)) && room > 0;
-            if !runs && is_due && !serving.release(&slot.slot) {
-                last = last.or_else(|| slot.old.last().map(Task::slot_name));
-            } else if runs || is_due {
-                room = room.saturating_sub(usize::from(!runs));
-                slot.old.iter().for_each(|t| pass.desire(&t.id, TaskState::Shutdown));
+            let frees_ports = *phase == SlotPhase::Pending
+                && slot.old.iter().any(|t| self.has_obsolete_host_port(t));
+            let is_due = (frees_ports || slot.new.iter().any(is_ready)) && remaining > 0;
+            if !is_running && is_due && !serving.release(&slot.slot) {
+                last_serving = last_serving.or_else(|| slot.old.last().map(Task::slot_name));
+            } else if is_running || is_due {
+                remaining = remaining.saturating_sub(usize::from(!is_running));
+                slot.old.iter().for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
             }
         }
-        last
+        last_serving
     }
 
     /// Whether the task has a port of its host that the service does not want any more.
-    fn gives_up_ports(&self, task: &Task) -> bool {
-        let wanted = self.service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-        let has = task.endpoint.iter().flat_map(|e| &e.ports);
-        let mut of_host = has.filter(|p| p.mode() == PublishMode::Host && p.published != 0);
-        of_host.any(|port| !wanted.iter().any(|other| meet(port, other)))
+    fn has_obsolete_host_port(&self, task: &Task) -> bool {
+        let desired = self.service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+        let ports = task.endpoint.iter().flat_map(|e| &e.ports);
+        let mut host_ports = ports.filter(|p| p.mode() == PublishMode::Host && p.published != 0);
+        host_ports.any(|port| !desired.iter().any(|other| conflicts_on_host(port, other)))
     }
 
     /// How far the slot's update is.
-    fn pace(&self, pass: &Pass<'_>, slot: &SlotUpdate) -> Pace {
+    fn phase(&self, pass: &Pass<'_>, slot: &SlotUpdate) -> SlotPhase {
         // A task that was taken from the slot, perhaps with its node, says nothing about the new spec. The one after it does.
-        let taken = |t: &&Task| !t.is_wanted() && !died_by_itself(t);
-        let Some(first) = slot.made.iter().find(|t| !taken(t)) else { return Pace::Free };
-        let replaces = slot.made.first().is_some_and(|t| t.id != first.id);
+        let was_stopped = |t: &&Task| !t.should_run() && !self_terminated(t);
+        let Some(first) = slot.created.iter().find(|t| !was_stopped(t)) else {
+            return SlotPhase::Idle;
+        };
+        let is_replacement = slot.created.first().is_some_and(|t| t.id != first.id);
         let settled_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_at(first),
             // Without the node that was lost there may be no place for it; the other slots do not wait for that.
-            _ if replaces && standing_of(pass, first) != Standing::Coming => return Pace::Free,
-            _ if !matches!(NodeCondition::of(pass, first), NodeCondition::Healthy) => {
-                return Pace::Free;
+            _ if is_replacement && task_availability(pass, first) != SlotAvailability::Starting => {
+                return SlotPhase::Idle;
+            }
+            _ if !matches!(NodeCondition::for_task(pass, first), NodeCondition::Healthy) => {
+                return SlotPhase::Idle;
             }
             // Nor do they wait for a place that there is not, as long as the old task stays.
-            TaskState::Pending if !slot.old.is_empty() => return Pace::Waits,
-            _ => return Pace::Moves,
+            TaskState::Pending if !slot.old.is_empty() => return SlotPhase::Pending,
+            _ => return SlotPhase::InProgress,
         };
         let until = settled_at
             .saturating_add(nanos(or_default(self.config.delay.as_ref(), Duration::ZERO)));
-        if until > pass.now { Pace::Until(until) } else { Pace::Free }
+        if until > pass.now { SlotPhase::DelayedUntil(until) } else { SlotPhase::Idle }
     }
 
     /// Makes the slot's new task. The old one stays until that one is there to be started: an image that cannot be had, or a
     /// command that does not exist, costs nobody anything.
     fn start(&self, pass: &mut Pass<'_>, slot: &SlotUpdate, wake: &mut Wake) {
-        match slot.made.iter().rfind(|t| died_by_itself(t)) {
+        match slot.created.iter().rfind(|t| self_terminated(t)) {
             Some(failed) => retry(pass, self.service, failed, TaskState::Ready, wake),
             None => {
-                make_desired(pass, self.service, &slot.slot, TaskState::Ready);
+                create_with_state(pass, self.service, &slot.slot, TaskState::Ready);
             }
         }
     }

@@ -8,45 +8,49 @@ use swarm_api::{Node, Service, Task};
 
 /// The addresses of all networks that somebody has.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Addresses(BTreeMap<String, Arc<Held>>);
+pub(crate) struct Addresses(BTreeMap<String, Arc<AddressRefs>>);
 
 /// Those of one network, each with how many refer to it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Held {
+pub(crate) struct AddressRefs {
     pub(crate) live: HashMap<u32, u32>,
     /// Addresses of tasks that have ended and are kept as history.
-    pub(crate) warm: HashMap<u32, u32>,
+    pub(crate) released: HashMap<u32, u32>,
 }
 
 /// Network, address, and whether it is in use rather than remembered.
-type Holding<'a> = (&'a str, &'a str, bool);
+type AddressUse<'a> = (&'a str, &'a str, bool);
 
 /// An object with addresses in networks.
-pub(crate) trait Holder {
-    fn holdings(&self) -> impl Iterator<Item = Holding<'_>>;
+pub(crate) trait AddressOwner {
+    fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>>;
 }
 
-impl Holder for Task {
+impl AddressOwner for Task {
     /// The virtual addresses of its service are its own too: it keeps them when the service is removed before it has stopped.
-    fn holdings(&self) -> impl Iterator<Item = Holding<'_>> {
+    fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let live = !self.is_terminal();
-        let own = self.networks.iter().map(|a| (&a.network_id, &a.address));
+        let attached = self.networks.iter().map(|a| (&a.network_id, &a.address));
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
-        let all = own.chain(vips.map(|vip| (&vip.network_id, &vip.address)));
+        let all = attached.chain(vips.map(|vip| (&vip.network_id, &vip.address)));
         all.map(move |(network, address)| (network.as_str(), address.as_str(), live))
     }
 }
 
-impl Holder for Node {
-    fn holdings(&self) -> impl Iterator<Item = Holding<'_>> {
-        let own = self.attachments.iter().map(|a| (&a.network_id, &a.address));
-        let all = own.chain(self.guests.iter().map(|guest| (&guest.network_id, &guest.address)));
+impl AddressOwner for Node {
+    fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
+        let attached = self.attachments.iter().map(|a| (&a.network_id, &a.address));
+        let all = attached.chain(
+            self.container_attachments
+                .iter()
+                .map(|container| (&container.network_id, &container.address)),
+        );
         all.map(|(network, address)| (network.as_str(), address.as_str(), true))
     }
 }
 
-impl Holder for Service {
-    fn holdings(&self) -> impl Iterator<Item = Holding<'_>> {
+impl AddressOwner for Service {
+    fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
         vips.map(|vip| (vip.network_id.as_str(), vip.address.as_str(), true))
     }
@@ -54,35 +58,35 @@ impl Holder for Service {
 
 impl Addresses {
     /// Replaces the addresses of an object by its new ones.
-    pub(crate) fn replace<H: Holder>(&mut self, old: Option<&H>, new: Option<&H>) {
+    pub(crate) fn replace<H: AddressOwner>(&mut self, old: Option<&H>, new: Option<&H>) {
         // Most changes are of other things.
         if let (Some(old), Some(new)) = (old, new)
-            && old.holdings().eq(new.holdings())
+            && old.addresses().eq(new.addresses())
         {
             return;
         }
-        for (who, sign) in [(old, -1), (new, 1)] {
-            for (network, address, live) in who.into_iter().flat_map(Holder::holdings) {
+        for (owner, delta) in [(old, -1), (new, 1)] {
+            for (network, address, live) in owner.into_iter().flat_map(AddressOwner::addresses) {
                 let Ok(address) = address.parse::<Ipv4Addr>() else { continue };
-                let held = Arc::make_mut(self.0.entry(network.to_owned()).or_default());
-                let set = if live { &mut held.live } else { &mut held.warm };
-                count(set, address.into(), sign);
-                if held.live.is_empty() && held.warm.is_empty() {
+                let refs = Arc::make_mut(self.0.entry(network.to_owned()).or_default());
+                let set = if live { &mut refs.live } else { &mut refs.released };
+                adjust_count(set, address.into(), delta);
+                if refs.live.is_empty() && refs.released.is_empty() {
                     self.0.remove(network);
                 }
             }
         }
     }
 
-    pub(crate) fn of(&self, network_id: &str) -> Arc<Held> {
+    pub(crate) fn get(&self, network_id: &str) -> Arc<AddressRefs> {
         self.0.get(network_id).cloned().unwrap_or_default()
     }
 }
 
 /// One more or one less; a count of zero is forgotten.
-pub(crate) fn count(set: &mut HashMap<u32, u32>, address: u32, sign: i32) {
+pub(crate) fn adjust_count(set: &mut HashMap<u32, u32>, address: u32, delta: i32) {
     let count = set.entry(address).or_default();
-    *count = count.saturating_add_signed(sign);
+    *count = count.saturating_add_signed(delta);
     if *count == 0 {
         set.remove(&address);
     }

@@ -20,21 +20,21 @@ pub(crate) struct PassCache {
 
 impl PassCache {
     /// Reads all of `view`.
-    pub(crate) fn of(view: &View) -> PassCache {
+    pub(crate) fn new(view: &View) -> PassCache {
         let mut cache = PassCache::default();
-        cache.follow(view);
+        cache.update(view);
         cache
     }
 
     /// Takes in all that has changed since.
-    pub(crate) fn follow(&mut self, view: &View) {
-        let before = std::mem::replace(&mut self.view, view.clone());
+    pub(crate) fn update(&mut self, view: &View) {
+        let previous = std::mem::replace(&mut self.view, view.clone());
         let cluster = self.cluster.get_mut();
-        for (old, new) in view.changes_since::<Task>(&before) {
+        for (old, new) in view.changes_since::<Task>(&previous) {
             cluster.replace_task(old, new);
             self.addresses.replace(old, new);
         }
-        for (old, new) in view.changes_since::<Node>(&before) {
+        for (old, new) in view.changes_since::<Node>(&previous) {
             match new {
                 Some(node) => cluster.put_node(node.clone()),
                 None => old.iter().for_each(|node| cluster.remove_node(&node.id)),
@@ -45,7 +45,7 @@ impl PassCache {
             }
             self.addresses.replace(old, new);
         }
-        for (old, new) in view.changes_since::<Service>(&before) {
+        for (old, new) in view.changes_since::<Service>(&previous) {
             self.addresses.replace(old, new);
         }
     }
@@ -64,7 +64,7 @@ impl PassCache {
         self.cluster.take()
     }
 
-    pub(crate) fn give_back(&self, cluster: ClusterView) {
+    pub(crate) fn restore_cluster(&self, cluster: ClusterView) {
         self.cluster.replace(cluster);
     }
 

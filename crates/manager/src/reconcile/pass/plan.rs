@@ -19,7 +19,7 @@ pub struct Plan {
     /// Services to replace.
     pub services: Vec<Service>,
     /// Tasks to make.
-    pub made: Vec<Task>,
+    pub created: Vec<Task>,
     /// Tasks to replace.
     pub changed: Vec<Task>,
     /// Ids of tasks to remove.
@@ -31,7 +31,7 @@ pub struct Plan {
     /// Services looked at of which tasks wait for a node or an address.
     pub waiting: BTreeSet<String>,
     /// Services looked at that wait for a service on which they depend.
-    pub held: BTreeSet<String>,
+    pub blocked: BTreeSet<String>,
     /// Services looked at about which nothing is to be decided until something but progress is heard of them.
     pub settled: BTreeSet<String>,
     /// Services to look at in the next pass: this plan is as large as one may be.
@@ -40,7 +40,7 @@ pub struct Plan {
 
 impl Plan {
     /// The plan that carries out what the pass decided.
-    pub(crate) fn of(pass: Pass<'_>) -> Plan {
+    pub(crate) fn from_pass(pass: Pass<'_>) -> Plan {
         let view = pass.view;
         let mut plan = Plan {
             released_networks: pass.released_networks,
@@ -52,17 +52,17 @@ impl Plan {
         let mut tasks: Vec<(String, Option<Task>)> = pass.tasks.into_iter().collect();
         tasks.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for (id, task) in tasks {
-            plan.note_task(view, id, task);
+            plan.add_task(view, id, task);
         }
         plan
     }
 
-    fn note_task(&mut self, view: &View, id: String, task: Option<Task>) {
+    fn add_task(&mut self, view: &View, id: String, task: Option<Task>) {
         match (view.get::<Task>(&id), task) {
             (None, None) => {}
             (Some(_), None) => self.removed.push(id),
-            (None, Some(task)) => self.made.push(task),
-            (Some(before), Some(task)) if *before != task => self.changed.push(task),
+            (None, Some(task)) => self.created.push(task),
+            (Some(stored), Some(task)) if *stored != task => self.changed.push(task),
             (Some(_), Some(_)) => {}
         }
     }
@@ -72,7 +72,7 @@ impl Plan {
         self.networks.is_empty()
             && self.nodes.is_empty()
             && self.services.is_empty()
-            && self.made.is_empty()
+            && self.created.is_empty()
             && self.changed.is_empty()
             && self.removed.is_empty()
             && self.released_networks.is_empty()
@@ -122,7 +122,7 @@ impl Plan {
             }
             tx.update(task)?;
         }
-        for task in self.made.drain(..) {
+        for task in self.created.drain(..) {
             if !fits(task.encoded_len()) {
                 return Ok(false);
             }

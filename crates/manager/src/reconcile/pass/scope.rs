@@ -8,11 +8,11 @@ use swarm_raft_store::{Action, Change, View};
 /// Services and nodes to look at.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Scope {
-    pub(crate) everything: bool,
+    pub(crate) full: bool,
     pub(crate) services: BTreeSet<String>,
     pub(crate) nodes: BTreeSet<String>,
     /// Nodes that may not suit their tasks any more.
-    pub(crate) suspects: BTreeSet<String>,
+    pub(crate) nodes_to_enforce: BTreeSet<String>,
     /// Nodes because of which everything is to be looked at.
     pub(crate) changed_nodes: BTreeSet<String>,
     /// Something was freed or added: what waits may fit now.
@@ -22,58 +22,61 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    pub(crate) fn everything() -> Scope {
-        Scope { everything: true, ..Scope::default() }
+    pub(crate) fn full() -> Scope {
+        Scope { full: true, ..Scope::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         *self == Scope::default()
     }
 
-    pub(crate) fn note(&mut self, change: &Change) {
+    pub(crate) fn add_change(&mut self, change: &Change) {
         if let Some(task) = change.object::<Task>() {
-            self.note_task(change.action, task, change.old());
+            self.add_task_change(change.action, task, change.old());
         } else if let Some(service) = change.object::<Service>() {
             self.services.insert(service.id.clone());
             // Its ports and addresses may be what another one waits for.
             self.retry_waiting |= change.action != Action::Created;
         } else if let Some(node) = change.object::<Node>() {
             // Subnets may be free that were not.
-            let has_other_routes = change.old().is_some_and(|old| routes(old) != routes(node));
-            self.networks |= has_other_routes;
-            self.retry_waiting |= has_other_routes;
-            if change.old().is_some_and(|old: &Node| old.guests != node.guests) {
+            let routes_changed = change.old().is_some_and(|old| routes(old) != routes(node));
+            self.networks |= routes_changed;
+            self.retry_waiting |= routes_changed;
+            if change
+                .old()
+                .is_some_and(|old: &Node| old.container_attachments != node.container_attachments)
+            {
                 // It may need fewer addresses, and others may have them.
                 self.nodes.insert(node.id.clone());
                 self.retry_waiting = true;
             }
-            if change.action != Action::Updated || matters(node, change.old()) {
-                self.everything = true;
+            if change.action != Action::Updated || affects_scheduling(node, change.old()) {
+                self.full = true;
                 self.changed_nodes.insert(node.id.clone());
             }
         } else if let Some(cluster) = change.object::<Cluster>() {
             let settings = |c: &Cluster| (c.spec.clone(), c.default_addr_pool.clone());
-            self.everything |= change.old().map(settings) != Some(settings(cluster));
+            self.full |= change.old().map(settings) != Some(settings(cluster));
         } else if change.object::<Network>().is_some() {
             self.networks = true;
             self.retry_waiting = true;
         }
     }
 
-    fn note_task(&mut self, action: Action, task: &Task, old: Option<&Task>) {
+    fn add_task_change(&mut self, action: Action, task: &Task, old: Option<&Task>) {
         self.services.insert(task.service_id.clone());
-        let leaves = old.is_some_and(|o| o.networks.len() > task.networks.len());
-        let frees = action == Action::Removed
-            || leaves
+        let detached = old.is_some_and(|o| o.networks.len() > task.networks.len());
+        let frees_resources = action == Action::Removed
+            || detached
             || (task.is_terminal() && old.is_some_and(|o| !o.is_terminal()));
-        if frees && !task.node_id.is_empty() {
+        if frees_resources && !task.node_id.is_empty() {
             self.nodes.insert(task.node_id.clone());
         }
-        self.retry_waiting |= frees;
+        self.retry_waiting |= frees_resources;
     }
 
     pub(crate) fn services(&self, view: &View) -> BTreeSet<String> {
-        if !self.everything {
+        if !self.full {
             return self.services.clone();
         }
         let owners = view.all::<Task>().map(|t| &t.service_id);
@@ -82,14 +85,14 @@ impl Scope {
 
     /// Nodes that may need other addresses.
     pub(crate) fn nodes(&self, view: &View) -> BTreeSet<String> {
-        if !self.everything {
-            return self.nodes.union(&self.suspects).cloned().collect();
+        if !self.full {
+            return self.nodes.union(&self.nodes_to_enforce).cloned().collect();
         }
         view.all::<Node>().map(|n| n.id.clone()).collect()
     }
 
-    pub(crate) fn suspects(&self, view: &View) -> BTreeSet<String> {
-        if self.everything { self.nodes(view) } else { self.suspects.clone() }
+    pub(crate) fn nodes_to_enforce(&self, view: &View) -> BTreeSet<String> {
+        if self.full { self.nodes(view) } else { self.nodes_to_enforce.clone() }
     }
 }
 
@@ -98,18 +101,19 @@ fn routes(node: &Node) -> &[String] {
 }
 
 /// The node's description without the routes of its host, and the ports of programs there.
-fn description(node: &Node) -> Option<NodeDescription> {
+fn scheduling_description(node: &Node) -> Option<NodeDescription> {
     let (host_routes, host_ports, host_udp_ports) = (Vec::new(), Vec::new(), Vec::new());
     Some(NodeDescription { host_routes, host_ports, host_udp_ports, ..node.description.clone()? })
 }
 
 /// Whether a node's change bears on any decision. What the manager itself writes to a node does not.
-fn matters(node: &Node, old: Option<&Node>) -> bool {
+fn affects_scheduling(node: &Node, old: Option<&Node>) -> bool {
     let Some(old) = old else { return true };
     let state = |n: &Node| n.status.as_ref().map(|s| (s.state, s.addr.clone()));
     let is_full = |n: &Node| n.full_disk().is_some();
     node.spec != old.spec
-        || (node.description != old.description && description(node) != description(old))
+        || (node.description != old.description
+            && scheduling_description(node) != scheduling_description(old))
         || node.role != old.role
         || state(node) != state(old)
         || is_full(node) != is_full(old)

@@ -10,37 +10,37 @@ use swarm_api::{
 use super::node_condition::may_run;
 use super::restart_policy::{RestartCounts, restart_delay};
 use super::up_to_date::matches_spec;
-use super::{Slot, goal, status_at};
+use super::{Slot, status_at, target_state};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
 
 /// A task of the service for this slot, to go as far as the service's tasks do, or to be READY if it `waits` for another
 /// task of the slot.
-pub(crate) fn make(pass: &mut Pass<'_>, service: &Service, slot: &Slot, waits: bool) {
-    let desired = if waits { TaskState::Ready } else { goal(service) };
-    make_desired(pass, service, slot, desired);
+pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, delayed: bool) {
+    let desired = if delayed { TaskState::Ready } else { target_state(service) };
+    create_with_state(pass, service, slot, desired);
 }
 
 /// The slot, and whether a new task in it has to wait: one of its tasks is to stop and may still run.
-pub(crate) fn with_wait(
+pub(crate) fn with_delay_flag(
     pass: &Pass<'_>,
     by_slot: &BTreeMap<Slot, Vec<&Task>>,
     slot: Slot,
 ) -> (Slot, bool) {
     let may_still_run =
-        |tasks: &Vec<&Task>| tasks.iter().any(|t| !t.is_wanted() && may_run(pass, t));
-    let waits = by_slot.get(&slot).is_some_and(may_still_run);
-    (slot, waits)
+        |tasks: &Vec<&Task>| tasks.iter().any(|t| !t.should_run() && may_run(pass, t));
+    let delayed = by_slot.get(&slot).is_some_and(may_still_run);
+    (slot, delayed)
 }
 
 /// A task of the service for this slot with the given desired state.
-pub(crate) fn make_desired(
+pub(crate) fn create_with_state(
     pass: &mut Pass<'_>,
     service: &Service,
     slot: &Slot,
     desired: TaskState,
 ) -> Option<String> {
-    let spec = pass.shared(service.task_spec()?);
+    let spec = pass.intern_spec(service.task_spec()?);
     let (userns, docker_socket) = (userns(pass, &spec), docker_socket(pass, &spec));
     let image = spec.container.as_ref().map_or("", |container| &container.image);
     let image_access = service.access_to(image).into();
@@ -87,16 +87,16 @@ pub(crate) fn retry(
 /// Whose users a task of this spec gets that is made now: what the cluster's settings say later is for later ones.
 fn userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
-    userns::decide(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
+    userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
 }
 
 /// The access to Docker's API for a task of this spec that is made now. It holds whatever the task mounts: a socket has more
 /// paths than one can know.
 fn docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
-    let asked = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
+    let requested = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
     let default = cluster.map_or(DockerSocket::Default, |spec| spec.default_docker_socket());
-    docker_socket::decide(asked, default)
+    docker_socket::resolve(requested, default)
 }
 
 /// A task in the place of `old`, not to run before `start_after`. It has the service's present spec if `old` had, and
@@ -108,21 +108,21 @@ pub(crate) fn replace(
     desired: TaskState,
     start_after: Option<i64>,
 ) {
-    let clean = matches_spec(pass, service, old);
+    let up_to_date = matches_spec(pass, service, old);
     let counts = RestartCounts::after(pass, old);
-    let Some(id) = make_desired(pass, service, &Slot::of(old), desired) else { return };
-    let kept = old.spec.as_ref().filter(|_| !clean);
-    let kept = kept.map(|spec| (userns(pass, spec), docker_socket(pass, spec)));
+    let Some(id) = create_with_state(pass, service, &Slot::for_task(old), desired) else { return };
+    let inherited = old.spec.as_ref().filter(|_| !up_to_date);
+    let inherited = inherited.map(|spec| (userns(pass, spec), docker_socket(pass, spec)));
     pass.edit_task(&id, |task| {
         task.start_after = start_after.map(from_nanos);
-        task.restarts = counts.restarts;
-        task.crashes = counts.crashes;
-        if !clean {
+        task.restart_count = counts.restarts;
+        task.consecutive_failures = counts.crashes;
+        if !up_to_date {
             task.spec.clone_from(&old.spec);
             task.spec_version = old.spec_version;
             // The restriction belongs to the image, which may differ from that of the current spec.
             task.image_access = old.image_access;
-            let (userns, docker_socket) = kept.unwrap_or_default();
+            let (userns, docker_socket) = inherited.unwrap_or_default();
             task.set_userns(userns);
             task.set_docker_socket(docker_socket);
         }

@@ -10,84 +10,90 @@ use super::{Slot, replicas, slots};
 use crate::reconcile::pass::Pass;
 
 /// A task that crashed so often in a row is not waited for: it may never run.
-const HOPELESS: u32 = 3;
+const MAX_STARTUP_FAILURES: u32 = 3;
 
 /// A slot as the clients of its service see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Standing {
+pub(crate) enum SlotAvailability {
     /// No task takes requests, and none is about to.
     Vacant,
     /// A task that will take requests soon.
-    Coming,
+    Starting,
     /// A task that takes requests.
-    Serves,
+    Serving,
 }
 
 /// All slots of a service, kept up to date by the steps of a pass that stop tasks.
-pub(crate) struct Serving {
-    slots: BTreeMap<Slot, Standing>,
+pub(crate) struct AvailabilityGuard {
+    slots: BTreeMap<Slot, SlotAvailability>,
     serving: usize,
-    coming: usize,
+    starting: usize,
     /// The service asks for all of its tasks to be replaced at the same time.
-    at_once: bool,
+    replace_all: bool,
 }
 
-impl Serving {
-    pub(crate) fn of(pass: &Pass<'_>, service: &Service, config: Option<&UpdateConfig>) -> Serving {
+impl AvailabilityGuard {
+    pub(crate) fn for_service(
+        pass: &Pass<'_>,
+        service: &Service,
+        config: Option<&UpdateConfig>,
+    ) -> AvailabilityGuard {
         let slots = slots(pass, &service.id).into_iter();
-        let slots: BTreeMap<Slot, Standing> =
-            slots.map(|(slot, tasks)| (slot, standing(pass, &tasks))).collect();
-        let whole = if service.is_global() { slots.len() as u64 } else { replicas(service) };
+        let slots: BTreeMap<Slot, SlotAvailability> =
+            slots.map(|(slot, tasks)| (slot, slot_availability(pass, &tasks))).collect();
+        let total = if service.is_global() { slots.len() as u64 } else { replicas(service) };
         let parallelism = config.map_or(1, |c| c.parallelism);
-        Serving::new(slots, parallelism == 0 || parallelism >= whole)
+        AvailabilityGuard::new(slots, parallelism == 0 || parallelism >= total)
     }
 
-    fn new(slots: BTreeMap<Slot, Standing>, at_once: bool) -> Serving {
-        let count = |of: Standing| slots.values().filter(|s| **s == of).count();
-        Serving {
-            serving: count(Standing::Serves),
-            coming: count(Standing::Coming),
-            at_once,
+    fn new(slots: BTreeMap<Slot, SlotAvailability>, replace_all: bool) -> AvailabilityGuard {
+        let count = |state: SlotAvailability| slots.values().filter(|s| **s == state).count();
+        AvailabilityGuard {
+            serving: count(SlotAvailability::Serving),
+            starting: count(SlotAvailability::Starting),
+            replace_all,
             slots,
         }
     }
 
     /// Whether the slot's task may stop before another one runs in its place. If so, it counts as stopped from now on.
     pub(crate) fn release(&mut self, slot: &Slot) -> bool {
-        let standing = self.slots.get(slot).copied().unwrap_or(Standing::Vacant);
-        if standing != Standing::Serves {
+        let availability = self.slots.get(slot).copied().unwrap_or(SlotAvailability::Vacant);
+        if availability != SlotAvailability::Serving {
             return true;
         }
-        if self.serving < 2 && self.coming > 0 && !self.at_once {
+        if self.serving < 2 && self.starting > 0 && !self.replace_all {
             return false;
         }
         self.serving = self.serving.saturating_sub(1);
-        self.coming += 1;
-        self.slots.insert(slot.clone(), Standing::Coming);
+        self.starting += 1;
+        self.slots.insert(slot.clone(), SlotAvailability::Starting);
         true
     }
 }
 
-fn standing(pass: &Pass<'_>, tasks: &[&Task]) -> Standing {
-    let wanted = tasks.iter().filter(|t| t.is_wanted() && !t.has_finished_job());
-    wanted.map(|t| standing_of(pass, t)).max().unwrap_or(Standing::Vacant)
+fn slot_availability(pass: &Pass<'_>, tasks: &[&Task]) -> SlotAvailability {
+    let active = tasks.iter().filter(|t| t.should_run() && !t.has_finished_job());
+    active.map(|t| task_availability(pass, t)).max().unwrap_or(SlotAvailability::Vacant)
 }
 
 /// The standing of a slot by its wanted task.
-pub(crate) fn standing_of(pass: &Pass<'_>, task: &Task) -> Standing {
+pub(crate) fn task_availability(pass: &Pass<'_>, task: &Task) -> SlotAvailability {
     let reachable = !is_node_lost(pass, task);
     match task.state() {
-        TaskState::Running if reachable => Standing::Serves,
+        TaskState::Running if reachable => SlotAvailability::Serving,
         // It has been looked for, and there is no place for it.
-        TaskState::Pending if task.node_id.is_empty() => Standing::Vacant,
-        _ if reachable && task.crashes < HOPELESS => Standing::Coming,
-        _ => Standing::Vacant,
+        TaskState::Pending if task.node_id.is_empty() => SlotAvailability::Vacant,
+        _ if reachable && task.consecutive_failures < MAX_STARTUP_FAILURES => {
+            SlotAvailability::Starting
+        }
+        _ => SlotAvailability::Vacant,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Standing::{Coming, Serves, Vacant};
+    use super::SlotAvailability::{Serving, Starting, Vacant};
     use super::*;
 
     fn slot(number: u64) -> Slot {
@@ -95,36 +101,36 @@ mod tests {
     }
 
     /// How many of the slots may be stopped at once, in their order.
-    fn released(standings: &[Standing], at_once: bool) -> Vec<bool> {
-        let numbered = (1..).map(slot).zip(standings.iter().copied());
-        let mut serving = Serving::new(numbered.collect(), at_once);
-        (1..).map(slot).take(standings.len()).map(|slot| serving.release(&slot)).collect()
+    fn released(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
+        let numbered = (1..).map(slot).zip(slots.iter().copied());
+        let mut guard = AvailabilityGuard::new(numbered.collect(), replace_all);
+        (1..).map(slot).take(slots.len()).map(|slot| guard.release(&slot)).collect()
     }
 
     #[test]
-    fn a_task_stops_while_another_one_serves() {
-        assert_eq!(released(&[Serves, Serves, Serves], false), [true, true, false]);
-        assert_eq!(released(&[Serves, Serves, Coming], false), [true, false, true]);
+    fn stops_task_while_another_serves() {
+        assert_eq!(released(&[Serving, Serving, Serving], false), [true, true, false]);
+        assert_eq!(released(&[Serving, Serving, Starting], false), [true, false, true]);
     }
 
     #[test]
-    fn the_last_task_that_serves_waits_for_one_that_is_coming() {
-        assert_eq!(released(&[Serves, Coming, Vacant], false), [false, true, true]);
+    fn last_serving_task_waits_for_starting_task() {
+        assert_eq!(released(&[Serving, Starting, Vacant], false), [false, true, true]);
     }
 
     #[test]
-    fn what_does_not_serve_is_replaced_at_once() {
-        assert_eq!(released(&[Coming, Vacant, Coming], false), [true, true, true]);
+    fn non_serving_tasks_stop_immediately() {
+        assert_eq!(released(&[Starting, Vacant, Starting], false), [true, true, true]);
     }
 
     #[test]
-    fn the_last_task_stops_if_nobody_is_coming() {
-        assert_eq!(released(&[Serves], false), [true]);
-        assert_eq!(released(&[Serves, Vacant, Vacant], false), [true, true, true]);
+    fn last_task_stops_if_none_is_starting() {
+        assert_eq!(released(&[Serving], false), [true]);
+        assert_eq!(released(&[Serving, Vacant, Vacant], false), [true, true, true]);
     }
 
     #[test]
-    fn all_stop_at_once_if_that_is_asked_for() {
-        assert_eq!(released(&[Serves, Serves, Coming], true), [true, true, true]);
+    fn full_parallelism_stops_all_tasks() {
+        assert_eq!(released(&[Serving, Serving, Starting], true), [true, true, true]);
     }
 }

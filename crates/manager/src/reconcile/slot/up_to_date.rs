@@ -9,50 +9,51 @@ use crate::reconcile::pass::Pass;
 /// Nothing about the task would be different if it were made now. Replicas, service labels and update settings are not
 /// about the task; new constraints that its node meets change nothing either.
 pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    let Some(now) = service.task_spec() else { return true };
-    endpoint_is_clean(pass, service, task)
+    let Some(current) = service.task_spec() else { return true };
+    endpoint_matches(pass, service, task)
         && (task.spec_version == service.spec_version
-            || task.spec.as_ref().is_some_and(|was| same_spec(pass, was, now, task)))
+            || task.spec.as_ref().is_some_and(|old| same_spec(pass, old, current, task)))
 }
 
-fn same_spec(pass: &Pass<'_>, was: &TaskSpec, now: &TaskSpec, task: &Task) -> bool {
-    was == now || {
+fn same_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
+    old == current || {
         let node = pass.node(&task.node_id);
-        only_constraints_differ(was, now) && node.is_some_and(|n| meets(n, now))
+        only_constraints_differ(old, current) && node.is_some_and(|n| meets_constraints(n, current))
     }
 }
 
-fn only_constraints_differ(was: &TaskSpec, now: &TaskSpec) -> bool {
-    let without = |spec: &TaskSpec| {
+fn only_constraints_differ(old: &TaskSpec, current: &TaskSpec) -> bool {
+    let without_constraints = |spec: &TaskSpec| {
         let placement = spec.placement.clone().unwrap_or_default();
         let placement = Some(Placement { constraints: Vec::new(), ..placement });
         TaskSpec { placement, ..spec.clone() }
     };
-    without(was) == without(now)
+    without_constraints(old) == without_constraints(current)
 }
 
 /// Whether the node satisfies all constraints of the spec; one that cannot be read is met by no node.
-pub(crate) fn meets(node: &Node, spec: &TaskSpec) -> bool {
+pub(crate) fn meets_constraints(node: &Node, spec: &TaskSpec) -> bool {
     let constraints = spec.placement.as_ref().map_or(&[][..], |p| &p.constraints);
     constraints.iter().all(|text| Constraint::parse(text).is_ok_and(|c| c.matches(node)))
 }
 
 /// Host-mode ports are bound by the container, ports with the PROXY protocol are what it expects, and ingress ports need an
 /// address in the ingress network; all other changes of an endpoint happen outside of the task.
-fn endpoint_is_clean(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     if !task.is_on_node() {
         return true;
     }
-    let has = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    let lacks_ingress = service.has_ingress_ports()
+    let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    let missing_ingress = service.has_ingress_ports()
         && ingress(pass).is_some_and(|n| task.networks.iter().all(|a| a.network_id != n.id));
-    own_ports(service.ports()) == own_ports(has) && !lacks_ingress
+    task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress
 }
 
-fn own_ports(ports: &[PortConfig]) -> Vec<(i32, u32, u32, &str, bool)> {
-    let own = ports.iter().filter(|p| !p.is_ingress() || p.proxy);
-    let mut keys: Vec<_> =
-        own.map(|p| (p.protocol, p.target, p.published, p.host_ip.as_str(), p.proxy)).collect();
+fn task_level_ports(ports: &[PortConfig]) -> Vec<(i32, u32, u32, &str, bool)> {
+    let task_level = ports.iter().filter(|p| !p.is_ingress() || p.proxy);
+    let mut keys: Vec<_> = task_level
+        .map(|p| (p.protocol, p.target, p.published, p.host_ip.as_str(), p.proxy))
+        .collect();
     keys.sort_unstable();
     keys
 }

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use proptest::prelude::*;
-use swarm_api::Guest;
+use swarm_api::ContainerAttachment;
 
 use super::*;
 use crate::clock::Clock;
 use crate::reconcile::Connector;
-use crate::reconcile::orchestrate::orchestrate_in_full;
+use crate::reconcile::orchestrate::orchestrate_full;
 use crate::reconcile::orchestrate::settled::is_settled;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::cache::PassCache;
@@ -27,9 +27,9 @@ pub(crate) enum Event {
     Fail(usize),
     Image(u8),
     /// The node has so many guests.
-    Host(usize, usize),
+    Attach(usize, usize),
     Pass,
-    Act,
+    RunAgents,
     Wait(i64),
 }
 
@@ -44,14 +44,14 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
         1 => (0usize..3).prop_map(Event::Activate),
         1 => (0usize..6).prop_map(Event::Fail),
         1 => (0u8..3).prop_map(Event::Image),
-        1 => (0usize..3, 0usize..3).prop_map(|(node, guests)| Event::Host(node, guests)),
+        1 => (0usize..3, 0usize..3).prop_map(|(node, containers)| Event::Attach(node, containers)),
         4 => Just(Event::Pass),
-        4 => Just(Event::Act),
+        4 => Just(Event::RunAgents),
         3 => (1i64..20).prop_map(Event::Wait),
     ]
 }
 
-pub(crate) fn happen(world: &mut World, event: &Event) {
+pub(crate) fn apply_event(world: &mut World, event: &Event) {
     match event {
         Event::Scale(replicas) => world.update("web", |s| {
             let mode = ReplicatedMode { replicas: *replicas };
@@ -67,39 +67,39 @@ pub(crate) fn happen(world: &mut World, event: &Event) {
                 world.report(&task.id, TaskState::Failed);
             }
         }
-        Event::Host(i, guests) => host(world, NODES[*i], *guests),
+        Event::Attach(i, containers) => set_attachments(world, NODES[*i], *containers),
         Event::Image(version) => world.set_image("web", &format!("app:{version}")),
         Event::Pass => {
             world.pass();
         }
-        Event::Act => world.act(),
+        Event::RunAgents => world.run_agents(),
         Event::Wait(seconds) => world.now += seconds * SECOND,
     }
 }
 
 /// Gives a node so many guests in the network `app`, once that is there.
-fn host(world: &World, node: &str, guests: usize) {
-    let hosted = world.store.transact(world.now, |tx| {
+fn set_attachments(world: &World, node: &str, containers: usize) {
+    let result = world.store.transact(world.now, |tx| {
         let view = tx.view().clone();
         if view.get::<Network>("app").is_none_or(|network| network.subnet.is_empty()) {
             return Ok::<_, StoreError>(());
         }
-        let guest = |number| Guest {
+        let attachment = |number| ContainerAttachment {
             container_id: format!("{node}-{number}"),
             network_id: "app".into(),
-            ..Guest::default()
+            ..ContainerAttachment::default()
         };
-        let wanted = (0..guests).map(guest).collect();
+        let requested = (0..containers).map(attachment).collect();
         let node = view.get::<Node>(node).unwrap();
-        let hosted = Connector::of(&view).host(&view, node, wanted);
-        assert!(hosted.places.iter().all(Result::is_ok), "{:?}", hosted.places);
-        tx.update(hosted.node)
+        let synced = Connector::new(&view).sync_attachments(&view, node, requested);
+        assert!(synced.results.iter().all(Result::is_ok), "{:?}", synced.results);
+        tx.update(synced.node)
     });
-    block_on(hosted).unwrap();
+    block_on(result).unwrap();
 }
 
 /// Per slot, tasks meant to run now; a slot never has two that were not made for an update that starts first.
-fn wanted_per_slot(world: &World) -> BTreeMap<u64, usize> {
+fn running_per_slot(world: &World) -> BTreeMap<u64, usize> {
     let mut slots = BTreeMap::new();
     for task in world.tasks("web") {
         if task.desired_state() == TaskState::Running && !task.is_terminal() {
@@ -109,9 +109,9 @@ fn wanted_per_slot(world: &World) -> BTreeMap<u64, usize> {
     slots
 }
 
-fn check(world: &World, most_per_slot: usize) {
-    for (slot, wanted) in wanted_per_slot(world) {
-        assert!(wanted <= most_per_slot, "slot {slot} has {wanted} live tasks");
+fn check_invariants(world: &World, max_per_slot: usize) {
+    for (slot, count) in running_per_slot(world) {
+        assert!(count <= max_per_slot, "slot {slot} has {count} live tasks");
     }
     let mut addresses: Vec<String> = world
         .tasks("web")
@@ -120,8 +120,8 @@ fn check(world: &World, most_per_slot: usize) {
         .flat_map(|t| t.networks.into_iter().map(|n| n.address))
         .collect();
     let view = world.store.view();
-    let guests = view.all::<Node>().flat_map(|node| &node.guests);
-    addresses.extend(guests.map(|guest| guest.address.clone()));
+    let containers = view.all::<Node>().flat_map(|node| &node.container_attachments);
+    addresses.extend(containers.map(|attachment| attachment.address.clone()));
     let count = addresses.len();
     addresses.sort();
     addresses.dedup();
@@ -129,10 +129,10 @@ fn check(world: &World, most_per_slot: usize) {
 }
 
 /// What is desired of a task never falls, and no ended task lives again.
-fn check_progress(world: &World, seen: &mut BTreeMap<String, (TaskState, bool)>) {
+fn check_progress(world: &World, last_states: &mut BTreeMap<String, (TaskState, bool)>) {
     for task in world.tasks("web") {
         let now = (task.desired_state(), task.is_terminal());
-        let before = seen.insert(task.id.clone(), now).unwrap_or(now);
+        let before = last_states.insert(task.id.clone(), now).unwrap_or(now);
         assert!(before.0 <= now.0 && before.1 <= now.1, "{before:?}, then {now:?}");
     }
 }
@@ -140,12 +140,12 @@ fn check_progress(world: &World, seen: &mut BTreeMap<String, (TaskState, bool)>)
 /// No step would do anything about a service at rest.
 fn check_settled(world: &World) {
     let view = world.store.view();
-    let cache = PassCache::of(&view);
+    let cache = PassCache::new(&view);
     for service in view.all::<Service>() {
         let mut ids = swarm_api::id::random_id;
         let mut pass = Pass::new(&cache, world.now, &mut ids);
         if is_settled(&pass, service) {
-            assert_eq!(orchestrate_in_full(&mut pass, &service.id), Wake::default());
+            assert_eq!(orchestrate_full(&mut pass, &service.id), Wake::default());
             assert!(pass.tasks.is_empty() && pass.services.is_empty(), "{:?}", pass.tasks);
         }
     }
@@ -159,7 +159,7 @@ pub(crate) fn cases(cases: u32) -> ProptestConfig {
 proptest! {
     #![proptest_config(cases(48))]
     #[test]
-    fn whatever_happens_slots_stay_single_and_replicas_are_reached_in_the_end(
+    fn random_events_preserve_invariants_and_converge(
         start_first in any::<bool>(), events in prop::collection::vec(event(), 1..60),
     ) {
         let mut world = World::new(&NODES);
@@ -172,31 +172,31 @@ proptest! {
             }
             let order = i32::from(start_first);
             let config = UpdateConfig { order, parallelism: 1, ..Default::default() };
-            updating(s, UpdateConfig { failure_action: 1, ..config });
+            set_update_config(s, UpdateConfig { failure_action: 1, ..config });
         });
-        let most = if start_first { 2 } else { 1 };
-        let mut seen = BTreeMap::new();
+        let max_per_slot = if start_first { 2 } else { 1 };
+        let mut last_states = BTreeMap::new();
         for event in &events {
-            happen(&mut world, event);
-            check(&world, most);
-            check_progress(&world, &mut seen);
+            apply_event(&mut world, event);
+            check_invariants(&world, max_per_slot);
+            check_progress(&world, &mut last_states);
             check_settled(&world);
         }
         NODES.iter().for_each(|n| {
             world.set_state(n, NodeState::NodeReady);
             world.set_availability(n, NodeAvailability::Active);
         });
-        world.wait(1000);
+        world.advance(1000);
         let mut spec = world.get_service("web").spec.unwrap();
         let image = template(&mut spec).container.as_ref().unwrap().image.clone();
         let Some(service_spec::Mode::Replicated(mode)) = spec.mode else { unreachable!() };
         prop_assert_eq!(world.running("web") as u64, mode.replicas);
-        prop_assert!(wanted_per_slot(&world).values().all(|n| *n == 1));
-        prop_assert!(updates::images(&world).iter().all(|is| *is == image), "an update hangs");
+        prop_assert!(running_per_slot(&world).values().all(|n| *n == 1));
+        prop_assert!(updates::images(&world).iter().all(|actual| *actual == image), "an update hangs");
         prop_assert!(world.pass().is_empty());
     }
     #[test]
-    fn looking_only_at_what_changed_overlooks_nothing(
+    fn incremental_passes_match_full_pass(
         events in prop::collection::vec(event(), 1..60),
     ) {
         let mut world = World::new(&NODES);
@@ -208,30 +208,30 @@ proptest! {
             template(s).placement.get_or_insert_default().max_replicas = 1;
         });
         let now = Arc::new(AtomicI64::new(world.now));
-        let read = Arc::clone(&now);
+        let clock_time = Arc::clone(&now);
         let clock = Clock::new(move || {
-            let now = read.load(Ordering::Relaxed).unsigned_abs();
+            let now = clock_time.load(Ordering::Relaxed).unsigned_abs();
             SystemTime::UNIX_EPOCH + Duration::from_nanos(now)
         });
         let mut commits = world.store.subscribe();
         let mut runner = Runner::new(world.store.clone(), clock);
         let mut cache = PassCache::default();
         for event in events.iter().filter(|e| !matches!(e, Event::Pass)) {
-            happen(&mut world, event);
+            apply_event(&mut world, event);
             now.store(world.now, Ordering::Relaxed);
             check_settled(&world);
             let mut passes = 0;
-            while runner.gather(&mut commits) {
+            while runner.collect_work(&mut commits) {
                 block_on(runner.step()).unwrap();
                 passes += 1;
                 prop_assert!(passes < 20, "it does not come to rest");
             }
-            cache.follow(&world.store.view());
-            let anew = PassCache::of(&world.store.view());
-            prop_assert_eq!(&*cache.cluster(), &*anew.cluster());
-            prop_assert_eq!(cache.addresses(), anew.addresses());
-            let left = decide(&world.store.view(), world.now, &mut swarm_api::id::random_id);
-            prop_assert!(left.is_empty(), "after {:?}: {:#?}", event, left);
+            cache.update(&world.store.view());
+            let rebuilt = PassCache::new(&world.store.view());
+            prop_assert_eq!(&*cache.cluster(), &*rebuilt.cluster());
+            prop_assert_eq!(cache.addresses(), rebuilt.addresses());
+            let remaining = decide(&world.store.view(), world.now, &mut swarm_api::id::random_id);
+            prop_assert!(remaining.is_empty(), "after {:?}: {:#?}", event, remaining);
         }
     }
 }

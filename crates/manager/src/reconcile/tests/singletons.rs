@@ -5,7 +5,7 @@ use super::*;
 fn singleton() -> World {
     let mut world = World::new(&["a", "b"]);
     world.service("db", 1, |s| template(s).singleton = true);
-    world.live_on();
+    world.converge();
     world
 }
 
@@ -14,26 +14,26 @@ fn live(world: &World) -> Task {
 }
 
 #[test]
-fn a_singleton_starts_elsewhere_only_when_its_lease_is_over() {
+fn replacement_starts_after_lease_expires() {
     let mut world = singleton();
     let before = live(&world);
     world.set_state(&before.node_id, NodeState::NodeDown);
-    world.wait(16);
+    world.advance(16);
     let next = live(&world);
     assert_ne!(next.node_id, before.node_id);
     assert_eq!((next.desired_state(), next.state()), (TaskState::Ready, TaskState::Ready));
-    world.wait(1);
+    world.advance(1);
     assert_eq!(live(&world).state(), TaskState::Running);
 }
 
 #[test]
-fn a_singleton_of_a_removed_node_or_slot_is_waited_for_too() {
+fn waits_for_lease_of_removed_node_or_slot() {
     let mut world = singleton();
     let node = live(&world).node_id;
     world.remove::<Node>(&node);
-    world.wait(16);
+    world.advance(16);
     assert_eq!(world.running("db"), 0);
-    world.wait(1);
+    world.advance(1);
     assert_eq!(world.running("db"), 1);
     let replicas = |n| {
         move |s: &mut ServiceSpec| {
@@ -44,29 +44,29 @@ fn a_singleton_of_a_removed_node_or_slot_is_waited_for_too() {
     let node = live(&world).node_id;
     world.set_state(&node, NodeState::NodeDown);
     world.update("db", replicas(0));
-    world.live_on();
+    world.converge();
     world.update("db", replicas(1));
-    world.wait(16);
+    world.advance(16);
     assert!(world.live("db").iter().all(|t| t.state() < TaskState::Running));
-    world.wait(1);
+    world.advance(1);
     assert_eq!(live(&world).state(), TaskState::Running);
 }
 
 #[test]
-fn a_singleton_that_does_not_stop_is_never_replaced_beside_itself() {
+fn replacement_waits_indefinitely_for_stuck_singleton() {
     let mut world = singleton();
     let before = live(&world);
     world.set_image("db", "app:2");
-    world.rest();
+    world.run_passes();
     let next = world.live("db").pop().unwrap();
     world.report(&next.id, TaskState::Ready);
     // The agent answers, but cannot end the old one.
     for _ in 0..100 {
-        world.rest();
+        world.run_passes();
         world.now += 60 * SECOND;
     }
     assert_eq!(live(&world).desired_state(), TaskState::Ready);
     world.report(&before.id, TaskState::Shutdown);
-    world.live_on();
+    world.converge();
     assert_eq!(live(&world).state(), TaskState::Running);
 }

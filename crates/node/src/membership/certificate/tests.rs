@@ -28,8 +28,8 @@ struct Cluster {
 
 fn identity(root: &Root, node: &str, role: NodeRole, age: Duration) -> Identity {
     let (key, csr) = new_csr().unwrap();
-    let then = SystemTime::now() - age;
-    let pem = root.issue(&csr, node, role, "c1", DAY, then).unwrap();
+    let issued_at = SystemTime::now() - age;
+    let pem = root.issue(&csr, node, role, "c1", DAY, issued_at).unwrap();
     Identity::new(pem, key, root.certificate_pem().into()).unwrap()
 }
 
@@ -64,7 +64,7 @@ async fn cluster(age: Duration) -> Cluster {
     manager_routes.set(manager.routes());
     let router = Router::new(Routes::default(), &[], manager_routes);
     let cancel = CancellationToken::new();
-    let budgets = swarm_budget::Budgets::on(tokio::runtime::Handle::current());
+    let budgets = swarm_budget::Budgets::with_runtime(tokio::runtime::Handle::current());
     let session = tokio::sync::watch::channel(Default::default()).1;
     let port = ClusterPort::new(credentials.clone(), router, budgets, session, cancel.clone());
     tokio::spawn(port.serve(listener));
@@ -75,7 +75,7 @@ async fn cluster(age: Duration) -> Cluster {
 /// The identity on the disk.
 fn saved(renewer: &CertificateRenewer) -> Identity {
     match renewer.state.identity().unwrap() {
-        Some(StoredIdentity::Open(identity)) => *identity,
+        Some(StoredIdentity::Unlocked(identity)) => *identity,
         other => panic!("{other:?}"),
     }
 }
@@ -91,8 +91,8 @@ impl Cluster {
         let channel = swarm_ca::anonymous_channel(&self.addr, &root).await.unwrap();
         let request =
             IssueCertificateRequest { csr_der, token: tokens.worker, ..Default::default() };
-        let answer = NodeCaClient::new(channel).issue_certificate(request).await.unwrap();
-        let node_id = answer.into_inner().node_id;
+        let response = NodeCaClient::new(channel).issue_certificate(request).await.unwrap();
+        let node_id = response.into_inner().node_id;
         self.renewer(identity(&self.root, &node_id, NodeRole::Worker, DAY * 100))
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_certificate_has_expired_gets_a_new_one_by_its_key() {
+async fn renews_expired_certificate_with_key() {
     let cluster = cluster(Duration::ZERO).await;
     let renewer = cluster.expired_worker().await;
     let before = renewer.credentials.identity();
@@ -128,57 +128,57 @@ async fn a_member_whose_certificate_has_expired_gets_a_new_one_by_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neither_a_removed_node_nor_a_stranger_recovers_anything() {
+async fn removed_or_unknown_node_cannot_recover_certificate() {
     let cluster = cluster(Duration::ZERO).await;
     let renewer = cluster.expired_worker().await;
     let node = renewer.credentials.identity().node_id.clone();
     let request = RemoveNodeRequest { node: node.clone(), force: true };
     cluster.control().remove_node(request).await.unwrap();
-    let refused = cluster.renew(&renewer).await.unwrap_err().to_string();
-    assert!(refused.contains(&format!("node {node} was removed from the swarm")), "{refused}");
+    let error = cluster.renew(&renewer).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("node {node} was removed from the swarm")), "{error}");
 
     let unknown = cluster.renewer(identity(&cluster.root, "n9", NodeRole::Worker, DAY * 100));
-    let refused = cluster.renew(&unknown).await.unwrap_err().to_string();
-    assert!(refused.contains("node n9 is not part of this swarm"), "{refused}");
+    let error = cluster.renew(&unknown).await.unwrap_err().to_string();
+    assert!(error.contains("node n9 is not part of this swarm"), "{error}");
     cluster.manager.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_manager_of_a_cluster_that_was_off_for_long_renews_through_itself() {
+async fn single_manager_renews_its_expired_certificate() {
     let cluster = cluster(DAY * 400).await;
-    let refused = cluster.control().list_nodes(ListNodesRequest::default()).await;
-    assert!(refused.is_err(), "nobody believes an expired certificate");
+    let result = cluster.control().list_nodes(ListNodesRequest::default()).await;
+    assert!(result.is_err(), "nobody believes an expired certificate");
     let state = StateDir::new(&cluster.dir.path().join("m1"));
     let renewer = CertificateRenewer::new(cluster.credentials.clone(), state);
     cluster.renew(&renewer).await.unwrap();
-    let own = cluster.credentials.identity();
-    assert_eq!((own.role, own.is_expired(SystemTime::now())), (NodeRole::Manager, false));
+    let current = cluster.credentials.identity();
+    assert_eq!((current.role, current.is_expired(SystemTime::now())), (NodeRole::Manager, false));
     let nodes = cluster.control().list_nodes(ListNodesRequest::default()).await.unwrap();
     assert_eq!(nodes.into_inner().nodes.len(), 1);
     cluster.manager.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn roots_are_taken_over_and_a_certificate_of_another_root_asks_for_renewal() {
+async fn updates_roots_and_renews_on_issuer_change() {
     let cluster = cluster(Duration::ZERO).await;
-    let own = cluster.credentials.identity();
+    let current = cluster.credentials.identity();
     let new = Root::generate("c1", SystemTime::now()).unwrap();
-    let both = format!("{}{}", own.root_pem, new.certificate_pem());
+    let bundle = format!("{}{}", current.root_pem, new.certificate_pem());
     let state = StateDir::new(&cluster.dir.path().join("m1"));
-    state.save_identity(&own).unwrap();
+    state.save_identity(&current).unwrap();
     let renewer = CertificateRenewer::new(cluster.credentials.clone(), state);
-    let told = |issuer: String| SessionMessage {
-        root_ca_pem: both.clone(),
+    let message = |issuer: String| SessionMessage {
+        root_ca_pem: bundle.clone(),
         issuer,
         ..SessionMessage::default()
     };
-    renewer.follow(&told(cluster.root.digest())).await;
-    assert_eq!(cluster.credentials.identity().root_pem, both);
-    let waited = tokio::time::timeout(Duration::from_millis(1), renewer.urgent.notified()).await;
-    assert!(waited.is_err(), "its certificate is of the root that is wanted");
-    renewer.follow(&told(new.digest())).await;
+    renewer.apply_session(&message(cluster.root.digest())).await;
+    assert_eq!(cluster.credentials.identity().root_pem, bundle);
+    let notified = tokio::time::timeout(Duration::from_millis(1), renewer.urgent.notified()).await;
+    assert!(notified.is_err(), "its certificate is of the root that is wanted");
+    renewer.apply_session(&message(new.digest())).await;
     tokio::time::timeout(DAY, renewer.urgent.notified()).await.unwrap();
     let on_disk = saved(&renewer);
-    assert_eq!(on_disk.root_pem, both);
+    assert_eq!(on_disk.root_pem, bundle);
     cluster.manager.shutdown().await;
 }

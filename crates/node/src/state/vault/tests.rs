@@ -8,7 +8,7 @@ use super::*;
 
 const SECRETS: &[&str] = &["a", "b"];
 
-fn vault(dir: &TempDir) -> Vault {
+fn open_vault(dir: &TempDir) -> Vault {
     Vault::new(dir.path(), &dir.path().join("certificates"), SECRETS)
 }
 
@@ -22,128 +22,132 @@ pub(in crate::state) fn identity() -> Identity {
     Identity::new(pem, key, root.certificate_pem().to_owned()).unwrap()
 }
 
-fn filled() -> TempDir {
+fn populated_dir() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let it = vault(&dir);
-    it.save_identity(&identity()).unwrap();
-    it.write("a", b"hunter2").unwrap();
-    it.write("b", b"hunter3").unwrap();
+    let vault = open_vault(&dir);
+    vault.save_identity(&identity()).unwrap();
+    vault.write("a", b"hunter2").unwrap();
+    vault.write("b", b"hunter3").unwrap();
     dir
 }
 
 /// Whether any file shows a secret or a private key.
-fn shows(dir: &TempDir) -> bool {
-    let mut folders = vec![dir.path().to_owned()];
-    let mut found = false;
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
+fn has_plaintext(dir: &TempDir) -> bool {
+    let mut dirs = vec![dir.path().to_owned()];
+    let mut leaked = false;
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
                 continue;
             }
             let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
-            found |= text.contains("hunter") || text.contains("PRIVATE KEY");
+            leaked |= text.contains("hunter") || text.contains("PRIVATE KEY");
         }
     }
-    found
+    leaked
 }
 
-fn all_there(it: &Vault) {
-    assert_eq!(&**it.read("a").unwrap().unwrap(), b"hunter2");
-    assert_eq!(&**it.read("b").unwrap().unwrap(), b"hunter3");
-    let identity = it.identity().unwrap();
-    assert!(matches!(identity, Some(StoredIdentity::Open(it)) if it.key_pem.contains("PRIVATE")));
+fn assert_readable(vault: &Vault) {
+    assert_eq!(&**vault.read("a").unwrap().unwrap(), b"hunter2");
+    assert_eq!(&**vault.read("b").unwrap().unwrap(), b"hunter3");
+    let identity = vault.identity().unwrap();
+    assert!(
+        matches!(identity, Some(StoredIdentity::Unlocked(identity)) if identity.key_pem.contains("PRIVATE"))
+    );
 }
 
 #[test]
-fn locked_secrets_open_with_the_unlock_key_only() {
-    let dir = filled();
+fn locked_secrets_require_unlock_key() {
+    let dir = populated_dir();
     let (key, other) = (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
-    let it = vault(&dir);
-    assert!(shows(&dir) && !it.is_locked().unwrap());
-    it.set_lock(3, Some(&key)).unwrap();
-    all_there(&it);
-    assert!(!shows(&dir) && !it.is_locked().unwrap());
+    let vault = open_vault(&dir);
+    assert!(has_plaintext(&dir) && !vault.is_locked().unwrap());
+    vault.set_lock(3, Some(&key)).unwrap();
+    assert_readable(&vault);
+    assert!(!has_plaintext(&dir) && !vault.is_locked().unwrap());
 
     // After a restart.
-    let it = vault(&dir);
-    assert!(it.is_locked().unwrap());
-    assert_eq!(it.version().unwrap(), 3);
-    assert!(matches!(it.read("a"), Err(VaultError::Locked)));
-    assert!(matches!(it.identity().unwrap(), Some(StoredIdentity::Locked(i)) if i.node_id == "n1"));
-    assert!(matches!(it.unlock(&other), Err(VaultError::WrongKey)));
-    assert!(it.is_locked().unwrap());
-    it.unlock(&key).unwrap();
-    all_there(&it);
-    it.write("a", b"hunter2").unwrap();
-    assert!(!shows(&dir), "what is written while locked is wrapped");
+    let vault = open_vault(&dir);
+    assert!(vault.is_locked().unwrap());
+    assert_eq!(vault.version().unwrap(), 3);
+    assert!(matches!(vault.read("a"), Err(VaultError::Locked)));
+    assert!(
+        matches!(vault.identity().unwrap(), Some(StoredIdentity::Locked(i)) if i.node_id == "n1")
+    );
+    assert!(matches!(vault.unlock(&other), Err(VaultError::InvalidKey)));
+    assert!(vault.is_locked().unwrap());
+    vault.unlock(&key).unwrap();
+    assert_readable(&vault);
+    vault.write("a", b"hunter2").unwrap();
+    assert!(!has_plaintext(&dir), "what is written while locked is wrapped");
 
-    it.set_lock(4, None).unwrap();
-    all_there(&it);
-    all_there(&vault(&dir));
+    vault.set_lock(4, None).unwrap();
+    assert_readable(&vault);
+    assert_readable(&open_vault(&dir));
 }
 
 #[test]
-fn a_new_unlock_key_ends_the_old_one() {
-    let dir = filled();
+fn new_unlock_key_invalidates_old_key() {
+    let dir = populated_dir();
     let (first, second) = (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
-    let it = vault(&dir);
-    it.set_lock(1, Some(&first)).unwrap();
-    it.set_lock(2, Some(&second)).unwrap();
-    all_there(&it);
-    let it = vault(&dir);
-    assert!(matches!(it.unlock(&first), Err(VaultError::WrongKey)));
-    it.unlock(&second).unwrap();
-    all_there(&it);
+    let vault = open_vault(&dir);
+    vault.set_lock(1, Some(&first)).unwrap();
+    vault.set_lock(2, Some(&second)).unwrap();
+    assert_readable(&vault);
+    let vault = open_vault(&dir);
+    assert!(matches!(vault.unlock(&first), Err(VaultError::InvalidKey)));
+    vault.unlock(&second).unwrap();
+    assert_readable(&vault);
 }
 
 #[test]
-fn a_change_cut_off_at_any_file_is_finished_later() {
+fn interrupted_key_change_is_completed_later() {
     let (first, second) = (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
     // A file that cannot be written stops the change there: a folder stands in its place.
     for blocked in ["a.part", "b.part", "certificates/swarm-node.pem.part"] {
         for (from, to) in
             [(Some(&first), Some(&second)), (Some(&first), None), (None, Some(&second))]
         {
-            let dir = filled();
-            let it = vault(&dir);
-            it.set_lock(1, from).unwrap();
+            let dir = populated_dir();
+            let vault = open_vault(&dir);
+            vault.set_lock(1, from).unwrap();
             let obstacle = dir.path().join(blocked);
             fs::create_dir_all(obstacle.join("x")).unwrap();
-            assert!(it.set_lock(2, to).is_err(), "{blocked}");
+            assert!(vault.set_lock(2, to).is_err(), "{blocked}");
             fs::remove_dir_all(&obstacle).unwrap();
             // A restart in between: the key that the lock file is under opens all.
-            let it = vault(&dir);
-            if it.is_locked().unwrap() {
-                it.unlock(to.unwrap_or(&first)).unwrap();
+            let vault = open_vault(&dir);
+            if vault.is_locked().unwrap() {
+                vault.unlock(to.unwrap_or(&first)).unwrap();
             }
-            all_there(&it);
-            it.set_lock(2, to).unwrap();
-            assert_eq!(shows(&dir), to.is_none(), "{blocked}");
-            let it = vault(&dir);
+            assert_readable(&vault);
+            vault.set_lock(2, to).unwrap();
+            assert_eq!(has_plaintext(&dir), to.is_none(), "{blocked}");
+            let vault = open_vault(&dir);
             if let Some(key) = to {
-                it.unlock(key).unwrap();
+                vault.unlock(key).unwrap();
             }
-            all_there(&it);
+            assert_readable(&vault);
         }
     }
 }
 
 #[test]
-fn a_damaged_lock_file_matters_only_while_it_is_needed() {
-    let dir = filled();
-    let damage = || fs::write(dir.path().join(LOCK_FILE), "").unwrap();
-    damage();
-    let it = vault(&dir);
-    assert_eq!(it.version().unwrap(), 0);
+fn corrupt_lock_file_fails_only_if_locked() {
+    let dir = populated_dir();
+    let corrupt = || fs::write(dir.path().join(LOCK_FILE), "").unwrap();
+    corrupt();
+    let vault = open_vault(&dir);
+    assert_eq!(vault.version().unwrap(), 0);
     let key = UnlockKey::generate().unwrap();
-    it.set_lock(1, Some(&key)).unwrap();
-    damage();
-    assert!(matches!(vault(&dir).unlock(&key), Err(VaultError::Damaged(_))));
+    vault.set_lock(1, Some(&key)).unwrap();
+    corrupt();
+    assert!(matches!(open_vault(&dir).unlock(&key), Err(VaultError::Corrupt(_))));
     // Whoever has the keys in memory writes it anew.
-    it.set_lock(2, Some(&key)).unwrap();
-    let it = vault(&dir);
-    it.unlock(&key).unwrap();
-    all_there(&it);
+    vault.set_lock(2, Some(&key)).unwrap();
+    let vault = open_vault(&dir);
+    vault.unlock(&key).unwrap();
+    assert_readable(&vault);
 }

@@ -45,7 +45,7 @@ const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
 const UDP_DPORTS: usize = PART_DATA + 4;
 
 /// The chain that blocks the traffic in the namespace of the calling thread, unless some rule of the table mentions the traffic.
-pub(crate) fn blocking_chain_here(traffic: Traffic) -> io::Result<Option<String>> {
+pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>> {
     let names =
         openat(mount::procfs()?, TABLE_NAMES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
     // A kernel without these tables has no list of them.
@@ -56,25 +56,26 @@ pub(crate) fn blocking_chain_here(traffic: Traffic) -> io::Result<Option<String>
     let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
     let socket = socket(AddressFamily::Inet, raw, cloexec, SockProtocol::Raw)?;
     let mut info = request(GETINFO);
-    ask(&socket, IPT_SO_GET_INFO, &mut info)?;
-    let size = word(&info, GETINFO_SIZE);
+    get_socket_option(&socket, IPT_SO_GET_INFO, &mut info)?;
+    let size = read_u32(&info, GETINFO_SIZE);
     let mut entries = request(GET_ENTRIES + size as usize);
     entries[GET_ENTRIES_SIZE..GET_ENTRIES_SIZE + 4].copy_from_slice(&size.to_ne_bytes());
-    ask(&socket, IPT_SO_GET_ENTRIES, &mut entries)?;
+    get_socket_option(&socket, IPT_SO_GET_ENTRIES, &mut entries)?;
     let hook = traffic.hook() as usize * size_of::<u32>();
-    let first = word(&info, GETINFO_HOOK_ENTRY + hook) as usize;
-    let last = word(&info, GETINFO_UNDERFLOW + hook) as usize;
+    let first = read_u32(&info, GETINFO_HOOK_ENTRY + hook) as usize;
+    let last = read_u32(&info, GETINFO_UNDERFLOW + hook) as usize;
     let chain = if matches!(traffic, Traffic::Forwarded(_)) { "FORWARD" } else { "INPUT" };
     let blocks = blocks(&entries[GET_ENTRIES..], first..=last, traffic);
     Ok(blocks.then(|| format!("iptables-legacy {TABLE} {chain}")))
 }
 
-fn ask(socket: &OwnedFd, what: i32, answer: &mut [u8]) -> io::Result<()> {
-    let mut length = answer.len() as libc::socklen_t;
-    let room = answer.as_mut_ptr().cast::<c_void>();
+fn get_socket_option(socket: &OwnedFd, option: i32, buffer: &mut [u8]) -> io::Result<()> {
+    let mut length = buffer.len() as libc::socklen_t;
+    let buffer_ptr = buffer.as_mut_ptr().cast::<c_void>();
     // SAFETY: the kernel writes no more than `length` bytes to `room`, which is that long and borrowed until it has returned.
-    let code =
-        unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, what, room, &mut length) };
+    let code = unsafe {
+        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, option, buffer_ptr, &mut length)
+    };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -88,36 +89,36 @@ fn request(length: usize) -> Vec<u8> {
 /// Whether the chain whose entries are at these offsets blocks the traffic.
 fn blocks(table: &[u8], chain: RangeInclusive<usize>, traffic: Traffic) -> bool {
     let entries: Vec<(usize, &[u8])> = entries(table).collect();
-    if entries.iter().any(|(_, entry)| mentions(entry, traffic)) {
+    if entries.iter().any(|(_, entry)| references(entry, traffic)) {
         return false;
     }
-    let chain = entries.iter().filter(|(at, _)| chain.contains(at));
+    let chain = entries.iter().filter(|(offset, _)| chain.contains(offset));
     // The last one is the policy.
     chain.filter_map(|(_, entry)| blocks_all(entry)).next().unwrap_or(false)
 }
 
 /// The entries with their offsets.
 fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let mut at = 0;
+    let mut offset = 0;
     std::iter::from_fn(move || {
-        let rest = table.get(at..).filter(|rest| rest.len() >= ENTRY)?;
-        let length = usize::from(half(rest, ENTRY_NEXT_OFFSET)).max(ENTRY);
-        let entry = (at, rest.get(..length)?);
-        at += length;
+        let rest = table.get(offset..).filter(|rest| rest.len() >= ENTRY)?;
+        let length = usize::from(read_u16(rest, ENTRY_NEXT_OFFSET)).max(ENTRY);
+        let entry = (offset, rest.get(..length)?);
+        offset += length;
         Some(entry)
     })
 }
 
 /// Whether the entry blocks every packet that reaches it, or accepts every one. None if some packets go on to the next entry.
 fn blocks_all(entry: &[u8]) -> Option<bool> {
-    let is_for_all = entry[..ENTRY_IP_END].iter().all(|byte| *byte == 0);
-    if !is_for_all || usize::from(half(entry, ENTRY_TARGET_OFFSET)) != ENTRY {
+    let matches_all = entry[..ENTRY_IP_END].iter().all(|byte| *byte == 0);
+    if !matches_all || usize::from(read_u16(entry, ENTRY_TARGET_OFFSET)) != ENTRY {
         return None;
     }
     let target = entry.get(ENTRY..)?;
     match name(target) {
         b"REJECT" => Some(true),
-        b"" => match word(target, PART_DATA) as i32 {
+        b"" => match read_u32(target, PART_DATA) as i32 {
             DROP => Some(true),
             ACCEPT => Some(false),
             _ => None,
@@ -126,16 +127,16 @@ fn blocks_all(entry: &[u8]) -> Option<bool> {
     }
 }
 
-fn mentions(entry: &[u8], traffic: Traffic) -> bool {
+fn references(entry: &[u8], traffic: Traffic) -> bool {
     match traffic {
         Traffic::Forwarded(prefix) => [ENTRY_IIFNAME, ENTRY_OIFNAME]
             .iter()
-            .any(|at| entry[*at..].starts_with(prefix.as_bytes())),
+            .any(|offset| entry[*offset..].starts_with(prefix.as_bytes())),
         Traffic::ToPort(port) => {
-            let target = usize::from(half(entry, ENTRY_TARGET_OFFSET));
+            let target = usize::from(read_u16(entry, ENTRY_TARGET_OFFSET));
             let matches = entry.get(ENTRY..target).unwrap_or_default();
             // A range that begins with 0 has all ports, and mentions none in particular.
-            let (first, last) = (half(matches, UDP_DPORTS), half(matches, UDP_DPORTS + 2));
+            let (first, last) = (read_u16(matches, UDP_DPORTS), read_u16(matches, UDP_DPORTS + 2));
             name(matches) == b"udp" && first > 0 && (first..=last).contains(&port)
         }
     }
@@ -147,12 +148,12 @@ fn name(part: &[u8]) -> &[u8] {
     name.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-fn half(bytes: &[u8], at: usize) -> u16 {
-    let found = bytes.get(at..at + 2).and_then(|two| two.try_into().ok());
-    found.map_or(0, u16::from_ne_bytes)
+fn read_u16(bytes: &[u8], offset: usize) -> u16 {
+    let field = bytes.get(offset..offset + 2).and_then(|slice| slice.try_into().ok());
+    field.map_or(0, u16::from_ne_bytes)
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
-    let found = bytes.get(at..at + 4).and_then(|four| four.try_into().ok());
-    found.map_or(0, u32::from_ne_bytes)
+fn read_u32(bytes: &[u8], offset: usize) -> u32 {
+    let field = bytes.get(offset..offset + 4).and_then(|slice| slice.try_into().ok());
+    field.map_or(0, u32::from_ne_bytes)
 }

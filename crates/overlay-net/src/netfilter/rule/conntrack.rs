@@ -2,7 +2,7 @@
 
 use super::super::uapi::*;
 use super::Rule;
-use super::expression::{FIRST, Field};
+use super::expression::{FIRST_REGISTER, Field};
 
 const ETHER_SADDR: Field = Field { base: libc::NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6 };
 
@@ -10,7 +10,7 @@ impl Rule {
     /// First packet of its connection.
     pub fn ct_state_new(self) -> Self {
         let state = self.ct(libc::NFT_CT_STATE).mask(&NF_CT_STATE_NEW.to_ne_bytes());
-        state.differs(&[0; 4])
+        state.not_equals(&[0; 4])
     }
 
     /// Of the direction from the server to the client.
@@ -20,7 +20,7 @@ impl Rule {
 
     /// Of a connection whose destination was rewritten.
     pub fn ct_status_dnat(self) -> Self {
-        self.ct_dnat_bit().differs(&[0; 4])
+        self.ct_dnat_bit().not_equals(&[0; 4])
     }
 
     /// Of a connection whose destination was not rewritten.
@@ -53,15 +53,15 @@ impl Rule {
     /// Has the connection forgotten when it was silent as long as the named timeout says. Works on its first packet only.
     pub fn ct_timeout(self, timeout: &str) -> Self {
         self.expression("objref", |body| {
-            body.number(NFTA_OBJREF_IMM_TYPE, NFT_OBJECT_CT_TIMEOUT);
+            body.be32(NFTA_OBJREF_IMM_TYPE, NFT_OBJECT_CT_TIMEOUT);
             body.string(NFTA_OBJREF_IMM_NAME, timeout);
         })
     }
 
     fn ct(self, key: libc::c_int) -> Self {
         self.expression("ct", |body| {
-            body.number(NFTA_CT_DREG, FIRST);
-            body.number(NFTA_CT_KEY, key as u32);
+            body.be32(NFTA_CT_DREG, FIRST_REGISTER);
+            body.be32(NFTA_CT_KEY, key as u32);
         })
     }
 
@@ -71,16 +71,16 @@ impl Rule {
 
     fn set_ct_zone_to_loaded(self) -> Self {
         self.expression("ct", |body| {
-            body.number(NFTA_CT_KEY, libc::NFT_CT_ZONE as u32);
+            body.be32(NFTA_CT_KEY, libc::NFT_CT_ZONE as u32);
             body.attribute(NFTA_CT_DIRECTION, &[IP_CT_DIR_ORIGINAL]);
-            body.number(NFTA_CT_SREG, FIRST);
+            body.be32(NFTA_CT_SREG, FIRST_REGISTER);
         })
     }
 
     fn set_mark_to_loaded(self) -> Self {
         self.expression("meta", |body| {
-            body.number(NFTA_META_KEY, libc::NFT_META_MARK as u32);
-            body.number(NFTA_META_SREG, FIRST);
+            body.be32(NFTA_META_KEY, libc::NFT_META_MARK as u32);
+            body.be32(NFTA_META_SREG, FIRST_REGISTER);
         })
     }
 }

@@ -8,7 +8,7 @@ use super::Rule;
 use crate::netlink::message::Buffer;
 
 /// The first 4-byte register. Those after it hold the rest of a longer value or of a concatenation.
-pub(super) const FIRST: u32 = libc::NFT_REG32_00 as u32;
+pub(super) const FIRST_REGISTER: u32 = libc::NFT_REG32_00 as u32;
 pub(super) const VERDICT: u32 = libc::NFT_REG_VERDICT as u32;
 
 /// The user id of packets that no program has sent.
@@ -54,13 +54,13 @@ impl Rule {
 
     pub(super) fn load_daddr_type(self) -> Self {
         self.expression("fib", |body| {
-            body.number(NFTA_FIB_DREG, FIRST);
-            body.number(NFTA_FIB_RESULT, NFT_FIB_RESULT_ADDRTYPE);
-            body.number(NFTA_FIB_FLAGS, NFTA_FIB_F_DADDR);
+            body.be32(NFTA_FIB_DREG, FIRST_REGISTER);
+            body.be32(NFTA_FIB_RESULT, NFT_FIB_RESULT_ADDRTYPE);
+            body.be32(NFTA_FIB_FLAGS, NFTA_FIB_F_DADDR);
         })
     }
 
-    pub(super) fn within(self, subnet: Ipv4Net) -> Self {
+    pub(super) fn in_subnet(self, subnet: Ipv4Net) -> Self {
         self.mask(&subnet.netmask().octets()).equals(&subnet.network().octets())
     }
 
@@ -73,30 +73,30 @@ impl Rule {
 
     pub(super) fn numgen(self, kind: c_int, count: usize) -> Self {
         self.expression("numgen", |body| {
-            body.number(NFTA_NG_DREG, FIRST);
-            body.number(NFTA_NG_MODULUS, count as u32);
-            body.number(NFTA_NG_TYPE, kind as u32);
+            body.be32(NFTA_NG_DREG, FIRST_REGISTER);
+            body.be32(NFTA_NG_MODULUS, count as u32);
+            body.be32(NFTA_NG_TYPE, kind as u32);
         })
     }
 
     /// Replaces the loaded bytes by their hash, which is below `count`.
     pub(super) fn hash(self, length: u32, count: usize) -> Self {
         self.expression("hash", |body| {
-            body.number(NFTA_HASH_SREG, FIRST);
-            body.number(NFTA_HASH_DREG, FIRST);
-            body.number(NFTA_HASH_LEN, length);
-            body.number(NFTA_HASH_MODULUS, count as u32);
-            body.number(NFTA_HASH_SEED, HASH_SEED);
-            body.number(NFTA_HASH_TYPE, NFT_HASH_JENKINS);
+            body.be32(NFTA_HASH_SREG, FIRST_REGISTER);
+            body.be32(NFTA_HASH_DREG, FIRST_REGISTER);
+            body.be32(NFTA_HASH_LEN, length);
+            body.be32(NFTA_HASH_MODULUS, count as u32);
+            body.be32(NFTA_HASH_SEED, HASH_SEED);
+            body.be32(NFTA_HASH_TYPE, NFT_HASH_JENKINS);
         })
     }
 
     pub(super) fn verdict(self, code: c_int) -> Self {
         self.expression("immediate", |body| {
-            body.number(NFTA_IMMEDIATE_DREG, VERDICT);
+            body.be32(NFTA_IMMEDIATE_DREG, VERDICT);
             body.nested(NFTA_IMMEDIATE_DATA, |data| {
                 data.nested(NFTA_DATA_VERDICT, |verdict| {
-                    verdict.number(NFTA_VERDICT_CODE, code as u32);
+                    verdict.be32(NFTA_VERDICT_CODE, code as u32);
                 });
             });
         })
@@ -105,47 +105,47 @@ impl Rule {
     /// Rewrites an address to the loaded one; with a port, to the one in the register after it.
     pub(super) fn nat(self, kind: c_int, has_port: bool) -> Self {
         self.expression("nat", |body| {
-            body.number(NFTA_NAT_TYPE, kind as u32);
-            body.number(NFTA_NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
-            body.number(NFTA_NAT_REG_ADDR_MIN, FIRST);
+            body.be32(NFTA_NAT_TYPE, kind as u32);
+            body.be32(NFTA_NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
+            body.be32(NFTA_NAT_REG_ADDR_MIN, FIRST_REGISTER);
             if has_port {
-                body.number(NFTA_NAT_REG_PROTO_MIN, FIRST + 1);
+                body.be32(NFTA_NAT_REG_PROTO_MIN, FIRST_REGISTER + 1);
             }
         })
     }
 
     pub(super) fn reject_with(self, kind: c_int, icmp_code: u8) -> Self {
         self.expression("reject", |body| {
-            body.number(NFTA_REJECT_TYPE, kind as u32);
+            body.be32(NFTA_REJECT_TYPE, kind as u32);
             body.attribute(NFTA_REJECT_ICMP_CODE, &[icmp_code]);
         })
     }
 
     pub(super) fn meta(self, key: c_int, register: u32) -> Self {
         self.expression("meta", |body| {
-            body.number(NFTA_META_DREG, FIRST + register);
-            body.number(NFTA_META_KEY, key as u32);
+            body.be32(NFTA_META_DREG, FIRST_REGISTER + register);
+            body.be32(NFTA_META_KEY, key as u32);
         })
     }
 
     pub(super) fn payload(self, field: Field, register: u32) -> Self {
         self.expression("payload", |body| {
-            body.number(NFTA_PAYLOAD_DREG, FIRST + register);
-            body.number(NFTA_PAYLOAD_BASE, field.base as u32);
-            body.number(NFTA_PAYLOAD_OFFSET, field.offset);
-            body.number(NFTA_PAYLOAD_LEN, field.length);
+            body.be32(NFTA_PAYLOAD_DREG, FIRST_REGISTER + register);
+            body.be32(NFTA_PAYLOAD_BASE, field.base as u32);
+            body.be32(NFTA_PAYLOAD_OFFSET, field.offset);
+            body.be32(NFTA_PAYLOAD_LEN, field.length);
         })
     }
 
     /// Keeps only these bits of the loaded value.
     pub(super) fn mask(self, mask: &[u8]) -> Self {
         self.expression("bitwise", |body| {
-            body.number(NFTA_BITWISE_SREG, FIRST);
-            body.number(NFTA_BITWISE_DREG, FIRST);
-            body.number(NFTA_BITWISE_LEN, mask.len() as u32);
+            body.be32(NFTA_BITWISE_SREG, FIRST_REGISTER);
+            body.be32(NFTA_BITWISE_DREG, FIRST_REGISTER);
+            body.be32(NFTA_BITWISE_LEN, mask.len() as u32);
             body.nested(NFTA_BITWISE_MASK, |value| value.attribute(NFTA_DATA_VALUE, mask));
-            let nothing = vec![0; mask.len()];
-            body.nested(NFTA_BITWISE_XOR, |value| value.attribute(NFTA_DATA_VALUE, &nothing));
+            let zeros = vec![0; mask.len()];
+            body.nested(NFTA_BITWISE_XOR, |value| value.attribute(NFTA_DATA_VALUE, &zeros));
         })
     }
 
@@ -153,35 +153,35 @@ impl Rule {
         self.compare(libc::NFT_CMP_EQ, value)
     }
 
-    pub(super) fn differs(self, value: &[u8]) -> Self {
+    pub(super) fn not_equals(self, value: &[u8]) -> Self {
         self.compare(libc::NFT_CMP_NEQ, value)
     }
 
     pub(super) fn compare(self, operation: c_int, value: &[u8]) -> Self {
         self.expression("cmp", |body| {
-            body.number(NFTA_CMP_SREG, FIRST);
-            body.number(NFTA_CMP_OP, operation as u32);
+            body.be32(NFTA_CMP_SREG, FIRST_REGISTER);
+            body.be32(NFTA_CMP_OP, operation as u32);
             body.nested(NFTA_CMP_DATA, |data| data.attribute(NFTA_DATA_VALUE, value));
         })
     }
 
     pub(super) fn load(self, register: u32, value: &[u8]) -> Self {
         self.expression("immediate", |body| {
-            body.number(NFTA_IMMEDIATE_DREG, FIRST + register);
+            body.be32(NFTA_IMMEDIATE_DREG, FIRST_REGISTER + register);
             body.nested(NFTA_IMMEDIATE_DATA, |data| data.attribute(NFTA_DATA_VALUE, value));
         })
     }
 
     /// Looks the loaded key up, and loads what the map has for it when `into` is given.
-    pub(super) fn lookup(self, set: &str, id: Option<u32>, into: Option<u32>) -> Self {
+    pub(super) fn lookup(self, set: &str, id: Option<u32>, dest_register: Option<u32>) -> Self {
         self.expression("lookup", |body| {
             body.string(NFTA_LOOKUP_SET, set);
-            body.number(NFTA_LOOKUP_SREG, FIRST);
-            if let Some(register) = into {
-                body.number(NFTA_LOOKUP_DREG, register);
+            body.be32(NFTA_LOOKUP_SREG, FIRST_REGISTER);
+            if let Some(register) = dest_register {
+                body.be32(NFTA_LOOKUP_DREG, register);
             }
             if let Some(id) = id {
-                body.number(NFTA_LOOKUP_SET_ID, id);
+                body.be32(NFTA_LOOKUP_SET_ID, id);
             }
         })
     }

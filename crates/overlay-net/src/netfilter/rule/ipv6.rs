@@ -3,14 +3,14 @@
 use std::net::Ipv6Addr;
 
 use super::super::uapi::*;
-use super::expression::{FIRST, Field, network};
-use super::{Rule, UNNAMED};
+use super::expression::{FIRST_REGISTER, Field, network};
+use super::{ANONYMOUS_MAP, Rule};
 
 const ICMPV6_PORT_UNREACHABLE: u8 = 4;
 const SOURCE: Field = network(8, 16);
 const DESTINATION: Field = network(24, 16);
 /// Registers of an address.
-const WORDS: u32 = 4;
+const ADDRESS_REGISTERS: u32 = 4;
 
 impl Rule {
     /// Loads the destination address as the key of a set.
@@ -20,7 +20,7 @@ impl Rule {
 
     /// Loads source and destination address as the key of a set.
     pub fn load_saddr6_daddr6(self) -> Self {
-        self.payload(SOURCE, 0).payload(DESTINATION, WORDS)
+        self.payload(SOURCE, 0).payload(DESTINATION, ADDRESS_REGISTERS)
     }
 
     pub fn dnat6_to(self, address: Ipv6Addr) -> Self {
@@ -28,12 +28,12 @@ impl Rule {
     }
 
     /// Rewrites the destination to the address that an unnamed map has for the chosen number.
-    pub fn dnat6_to_chosen(self, map: u32) -> Self {
-        self.lookup(UNNAMED, Some(map), Some(FIRST)).nat6(libc::NFT_NAT_DNAT)
+    pub fn dnat6_to_selected(self, map: u32) -> Self {
+        self.lookup(ANONYMOUS_MAP, Some(map), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
     }
 
     /// Chooses a number below `count` that is the same for all packets of a client.
-    pub fn choose_by_saddr6(self, count: usize) -> Self {
+    pub fn select_by_saddr6(self, count: usize) -> Self {
         self.payload(SOURCE, 0).hash(SOURCE.length, count)
     }
 
@@ -52,9 +52,9 @@ impl Rule {
 
     fn nat6(self, kind: libc::c_int) -> Self {
         self.expression("nat", |body| {
-            body.number(NFTA_NAT_TYPE, kind as u32);
-            body.number(NFTA_NAT_FAMILY, libc::NFPROTO_IPV6 as u32);
-            body.number(NFTA_NAT_REG_ADDR_MIN, FIRST);
+            body.be32(NFTA_NAT_TYPE, kind as u32);
+            body.be32(NFTA_NAT_FAMILY, libc::NFPROTO_IPV6 as u32);
+            body.be32(NFTA_NAT_REG_ADDR_MIN, FIRST_REGISTER);
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use super::super::uapi::*;
 use super::Rule;
-use super::expression::{FIRST, TCP_FLAGS, TCP_SYN};
+use super::expression::{FIRST_REGISTER, TCP_FLAGS, TCP_SYN};
 
 const TCP_RST: u8 = 0x04;
 /// The TCP option for the maximum segment size: its kind, and where its value is.
@@ -15,24 +15,24 @@ impl Rule {
     /// two segments that open a connection.
     pub fn clamp_mss(self) -> Self {
         let flags = self.tcp().payload(TCP_FLAGS, 0);
-        let opening = flags.mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN]);
-        let fitting = opening.expression("rt", |body| {
-            body.number(NFTA_RT_DREG, FIRST);
-            body.number(NFTA_RT_KEY, NFT_RT_TCPMSS);
+        let syn = flags.mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN]);
+        let route_mss = syn.expression("rt", |body| {
+            body.be32(NFTA_RT_DREG, FIRST_REGISTER);
+            body.be32(NFTA_RT_KEY, NFT_RT_TCPMSS);
         });
-        let ordered = fitting.expression("byteorder", |body| {
-            body.number(NFTA_BYTEORDER_SREG, FIRST);
-            body.number(NFTA_BYTEORDER_DREG, FIRST);
-            body.number(NFTA_BYTEORDER_OP, libc::NFT_BYTEORDER_HTON as u32);
-            body.number(NFTA_BYTEORDER_LEN, MSS_LENGTH);
-            body.number(NFTA_BYTEORDER_SIZE, MSS_LENGTH);
+        let big_endian = route_mss.expression("byteorder", |body| {
+            body.be32(NFTA_BYTEORDER_SREG, FIRST_REGISTER);
+            body.be32(NFTA_BYTEORDER_DREG, FIRST_REGISTER);
+            body.be32(NFTA_BYTEORDER_OP, libc::NFT_BYTEORDER_HTON as u32);
+            body.be32(NFTA_BYTEORDER_LEN, MSS_LENGTH);
+            body.be32(NFTA_BYTEORDER_SIZE, MSS_LENGTH);
         });
-        ordered.expression("exthdr", |body| {
-            body.number(NFTA_EXTHDR_SREG, FIRST);
+        big_endian.expression("exthdr", |body| {
+            body.be32(NFTA_EXTHDR_SREG, FIRST_REGISTER);
             body.attribute(NFTA_EXTHDR_TYPE, &[MSS]);
-            body.number(NFTA_EXTHDR_OFFSET, MSS_OFFSET);
-            body.number(NFTA_EXTHDR_LEN, MSS_LENGTH);
-            body.number(NFTA_EXTHDR_OP, NFT_EXTHDR_OP_TCPOPT);
+            body.be32(NFTA_EXTHDR_OFFSET, MSS_OFFSET);
+            body.be32(NFTA_EXTHDR_LEN, MSS_LENGTH);
+            body.be32(NFTA_EXTHDR_OP, NFT_EXTHDR_OP_TCPOPT);
         })
     }
 }

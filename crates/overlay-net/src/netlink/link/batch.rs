@@ -13,13 +13,13 @@ use netlink_packet_route::route::RouteMessage;
 use nix::sys::socket::SockProtocol;
 use rtnetlink::{AddressMessageBuilder, LinkUnspec};
 
-use super::{Mac, Neighbour, Route, Veth};
+use super::{Mac, Neighbor, Route, Veth};
 use crate::netlink::message::{Buffer, Socket};
 
 /// Messages in one system call: even if each is answered with an error, the answers fit the receive buffer.
 const MESSAGES_PER_CALL: usize = 200;
 /// Sequence number that marks the last message of a call.
-const LAST: u32 = 2;
+const LAST_SEQUENCE: u32 = 2;
 
 /// Changes, in the order in which they are made.
 #[derive(Debug, Default)]
@@ -50,8 +50,8 @@ impl Batch {
     }
 
     /// Adds or replaces a permanent neighbour.
-    pub fn neighbour(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
-        let mut message = Neighbour::Address { address, mac }.message(link);
+    pub fn neighbor(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
+        let mut message = Neighbor::Address { address, mac }.message(link);
         message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
         self.with(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
@@ -80,24 +80,24 @@ impl Batch {
 
     /// Makes the changes. If the kernel refuses one, those after it are made all the same.
     pub fn commit(&self, socket: &Socket) -> io::Result<()> {
-        for part in self.0.chunks(MESSAGES_PER_CALL) {
+        for chunk in self.0.chunks(MESSAGES_PER_CALL) {
             let (mut batch, mut last) = (Buffer::default(), 0);
-            for (message, flags) in part {
+            for (message, flags) in chunk {
                 last = batch.len();
-                put(&mut batch, message, *flags);
+                append_message(&mut batch, message, *flags);
             }
             // Only the last message is acknowledged, but errors are reported for any.
-            batch.finish(last, LAST);
+            batch.finish(last, LAST_SEQUENCE);
             socket.send(&batch)?;
-            socket.receive(LAST, |_| {})?;
+            socket.receive(LAST_SEQUENCE, |_| {})?;
         }
         Ok(())
     }
 }
 
 /// Appends one message.
-pub(super) fn put(batch: &mut Buffer, message: &RouteNetlinkMessage, flags: u16) {
-    batch.plain(message.message_type(), flags, 1, |body| {
+pub(super) fn append_message(batch: &mut Buffer, message: &RouteNetlinkMessage, flags: u16) {
+    batch.netlink_message(message.message_type(), flags, 1, |body| {
         let mut bytes = vec![0; message.buffer_len()];
         message.serialize(&mut bytes);
         body.raw(&bytes);

@@ -20,8 +20,8 @@ use nix::sys::socket::SockProtocol;
 use rtnetlink::{AddressMessageBuilder, RouteMessageBuilder};
 
 use super::batch::Batch;
-use super::route::{DST_LEN_AT, FAMILY_AT, HEADER, TABLE_AT, TYPE_AT};
-use super::{Links, Mac, READY_PAUSE, READY_TRIES};
+use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN, TABLE_OFFSET, TYPE_OFFSET};
+use super::{Links, Mac, READY_MAX_ATTEMPTS, READY_POLL_INTERVAL};
 use crate::error::{Context, NetError, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
@@ -38,7 +38,7 @@ pub(crate) enum Route6 {
 
 /// A permanent neighbour: on a link, `address` is reached at `mac`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Neighbour6 {
+pub(crate) struct Neighbor6 {
     pub address: Ipv6Addr,
     pub mac: Mac,
 }
@@ -46,20 +46,20 @@ pub(crate) struct Neighbour6 {
 impl Links {
     /// Adds or replaces routes.
     pub(crate) async fn set_routes6(&self, routes: Vec<(Ipv6Net, Route6)>) -> Result<()> {
-        let what = format!("add {} IPv6 routes", routes.len());
+        let operation = format!("add {} IPv6 routes", routes.len());
         let batch = Batch::default().messages(routes.iter().map(|(to, r)| r.message(*to)));
-        self.ns.run(move || batch.commit_here()).await?.context(|| what)
+        self.ns.run(move || batch.commit_here()).await?.context(|| operation)
     }
 
     /// Deletes the route to one prefix, if it is there.
     pub(crate) async fn delete_route6(&self, to: Ipv6Net) -> Result<()> {
-        let mut message = base(to).scope(RouteScope::NoWhere).build();
+        let mut message = route_builder(to).scope(RouteScope::NoWhere).build();
         // Unspecified values match any route, whoever made it.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
-        let deleted = self.handle.route().del(message).execute().await;
-        match deleted.context(|| format!("delete route {to}")) {
-            Err(error) if error.absent() => Ok(()),
+        let result = self.handle.route().del(message).execute().await;
+        match result.context(|| format!("delete route {to}")) {
+            Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
@@ -70,16 +70,16 @@ impl Links {
     }
 
     /// Adds or replaces a permanent neighbour.
-    pub(crate) async fn set_neighbour6(&self, link: u32, entry: Neighbour6) -> Result<()> {
-        let neighbours = self.handle.neighbours();
-        let request = neighbours.add(link, IpAddr::V6(entry.address));
+    pub(crate) async fn set_neighbor6(&self, link: u32, entry: Neighbor6) -> Result<()> {
+        let neighbors = self.handle.neighbours();
+        let request = neighbors.add(link, IpAddr::V6(entry.address));
         let request = request.link_layer_address(&entry.mac).state(NeighbourState::Permanent);
-        let what = || format!("add neighbour {}", entry.address);
-        request.replace().execute().await.context(what)
+        let operation = || format!("add neighbour {}", entry.address);
+        request.replace().execute().await.context(operation)
     }
 
     /// Deletes a permanent neighbour, if it is there.
-    pub(crate) async fn delete_neighbour6(&self, link: u32, entry: Neighbour6) -> Result<()> {
+    pub(crate) async fn delete_neighbor6(&self, link: u32, entry: Neighbor6) -> Result<()> {
         let mut message = NeighbourMessage::default();
         message.header = NeighbourHeader {
             family: AddressFamily::Inet6,
@@ -89,19 +89,19 @@ impl Links {
         };
         let destination = NeighbourAddress::Inet6(entry.address);
         message.attributes = vec![NeighbourAttribute::Destination(destination)];
-        let deleted = self.handle.neighbours().del(message).execute().await;
-        match deleted.context(|| format!("delete neighbour {}", entry.address)) {
-            Err(error) if error.absent() => Ok(()),
+        let result = self.handle.neighbours().del(message).execute().await;
+        match result.context(|| format!("delete neighbour {}", entry.address)) {
+            Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
 
     /// Permanent neighbours of all links, as (link index, entry).
-    pub(crate) async fn neighbours6(&self) -> Result<Vec<(u32, Neighbour6)>> {
+    pub(crate) async fn neighbors6(&self) -> Result<Vec<(u32, Neighbor6)>> {
         let request = self.handle.neighbours().get().set_address_family(AddressFamily::Inet6);
-        let dump = request.execute().map_ok(|message| read_neighbour(&message));
-        let all: Vec<_> = dump.try_collect().await.context(|| "list neighbours".to_owned())?;
-        Ok(all.into_iter().flatten().collect())
+        let dump = request.execute().map_ok(|message| parse_neighbor(&message));
+        let entries: Vec<_> = dump.try_collect().await.context(|| "list neighbours".to_owned())?;
+        Ok(entries.into_iter().flatten().collect())
     }
 
     /// Addresses as (link index, address).
@@ -113,19 +113,19 @@ impl Links {
             });
             address.map(|address| (message.header.index, address))
         });
-        let all: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
-        Ok(all.into_iter().flatten().collect())
+        let entries: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
+        Ok(entries.into_iter().flatten().collect())
     }
 
     /// Waits until packets to an address that was added are received. The kernel finishes that in the background, and drops
     /// packets until then.
     pub(crate) async fn wait_address6(&self, address: Ipv6Addr) -> Result<()> {
-        for _ in 0..READY_TRIES {
+        for _ in 0..READY_MAX_ATTEMPTS {
             let local = self.ns.run(move || is_local_here(address)).await?;
             if local.context(|| format!("look up the route to {address}"))? {
                 return Ok(());
             }
-            tokio::time::sleep(READY_PAUSE).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         Err(NetError::kernel(format!("wait for address {address}"), nix::Error::ETIMEDOUT))
     }
@@ -134,9 +134,9 @@ impl Links {
     pub(crate) async fn delete_address6(&self, link: u32, address: Ipv6Addr) -> Result<()> {
         let message =
             AddressMessageBuilder::<Ipv6Addr>::new().index(link).address(address, 128).build();
-        let deleted = self.handle.address().del(message).execute().await;
-        match deleted.context(|| format!("delete address {address}")) {
-            Err(error) if error.absent() => Ok(()),
+        let result = self.handle.address().del(message).execute().await;
+        match result.context(|| format!("delete address {address}")) {
+            Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
@@ -145,20 +145,20 @@ impl Links {
 impl Route6 {
     fn message(self, to: Ipv6Net) -> RouteMessage {
         match self {
-            Self::Link { link } => base(to).output_interface(link).build(),
+            Self::Link { link } => route_builder(to).output_interface(link).build(),
             Self::Via { gateway, link } => {
-                base(to).gateway(gateway).output_interface(link).onlink().build()
+                route_builder(to).gateway(gateway).output_interface(link).onlink().build()
             }
-            Self::Unreachable => base(to).kind(RouteType::Unreachable).build(),
+            Self::Unreachable => route_builder(to).kind(RouteType::Unreachable).build(),
         }
     }
 }
 
-fn base(to: Ipv6Net) -> RouteMessageBuilder<Ipv6Addr> {
+fn route_builder(to: Ipv6Net) -> RouteMessageBuilder<Ipv6Addr> {
     RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(to.network(), to.prefix_len())
 }
 
-fn read_neighbour(message: &NeighbourMessage) -> Option<(u32, Neighbour6)> {
+fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor6)> {
     if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
         return None;
     }
@@ -172,49 +172,49 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(u32, Neighbour6)> {
             _ => {}
         }
     }
-    Some((message.header.ifindex, Neighbour6 { address: address?, mac: mac? }))
+    Some((message.header.ifindex, Neighbor6 { address: address?, mac: mac? }))
 }
 
 fn is_local_here(address: Ipv6Addr) -> io::Result<bool> {
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.plain(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
-        let mut header = [0; HEADER];
-        (header[FAMILY_AT], header[DST_LEN_AT]) = (libc::AF_INET6 as u8, 128);
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
+        let mut header = [0; HEADER_LEN];
+        (header[FAMILY_OFFSET], header[DST_LEN_OFFSET]) = (libc::AF_INET6 as u8, 128);
         body.raw(&header);
         body.attribute(libc::RTA_DST, &address.octets());
     });
     let mut kind = None;
     socket.send(&request)?;
-    match socket.receive(1, |body| kind = body.get(TYPE_AT).copied()) {
+    match socket.receive(1, |body| kind = body.get(TYPE_OFFSET).copied()) {
         // The kernel has no route at all yet.
         Err(error) if error.raw_os_error() == Some(libc::ENETUNREACH) => Ok(false),
-        received => received.map(|()| kind == Some(libc::RTN_LOCAL)),
+        result => result.map(|()| kind == Some(libc::RTN_LOCAL)),
     }
 }
 
 pub(super) fn list_here() -> io::Result<BTreeMap<Ipv6Net, Route6>> {
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.plain(libc::RTM_GETROUTE, NLM_F_DUMP, 1, |body| {
-        let mut header = [0; HEADER];
-        header[FAMILY_AT] = libc::AF_INET6 as u8;
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, 1, |body| {
+        let mut header = [0; HEADER_LEN];
+        header[FAMILY_OFFSET] = libc::AF_INET6 as u8;
         body.raw(&header);
     });
     let mut routes = BTreeMap::new();
     socket.send(&request)?;
-    socket.receive(1, |body| routes.extend(read(body)))?;
+    socket.receive(1, |body| routes.extend(parse_route(body)))?;
     Ok(routes)
 }
 
-fn read(body: &[u8]) -> Option<(Ipv6Net, Route6)> {
-    let header = body.get(..HEADER)?;
-    let (prefix, table, kind) = (header[DST_LEN_AT], header[TABLE_AT], header[TYPE_AT]);
+fn parse_route(body: &[u8]) -> Option<(Ipv6Net, Route6)> {
+    let header = body.get(..HEADER_LEN)?;
+    let (prefix, table, kind) = (header[DST_LEN_OFFSET], header[TABLE_OFFSET], header[TYPE_OFFSET]);
     if table != RouteHeader::RT_TABLE_MAIN {
         return None;
     }
     let (mut to, mut gateway, mut link) = (Ipv6Addr::UNSPECIFIED, None, None);
-    for (attribute, value) in attributes(&body[HEADER..]) {
+    for (attribute, value) in attributes(&body[HEADER_LEN..]) {
         match attribute {
             libc::RTA_DST => to = Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?),
             libc::RTA_GATEWAY => {

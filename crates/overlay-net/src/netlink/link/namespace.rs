@@ -10,17 +10,19 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use nix::sys::socket::SockProtocol;
 
-use super::{Links, READY_PAUSE, READY_TRIES, Route, Selector, ipv6, policy_route, route};
+use super::{
+    Links, READY_MAX_ATTEMPTS, READY_POLL_INTERVAL, Route, Selector, ipv6, policy_route, route,
+};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::netlink::message::{Buffer, Socket, attributes};
 
 // Sizes of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which come before the attributes, and the offsets of their fields.
-const LINK_HEADER: usize = 16;
-const ADDRESS_HEADER: usize = 8;
-const NEIGHBOUR_HEADER: usize = 12;
-const INDEX_AT: usize = 4;
-const LINK_FLAGS_AT: usize = 8;
+const LINK_HEADER_LEN: usize = 16;
+const ADDRESS_HEADER_LEN: usize = 8;
+const NEIGHBOR_HEADER_LEN: usize = 12;
+const INDEX_OFFSET: usize = 4;
+const LINK_FLAGS_OFFSET: usize = 8;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 
 /// What a namespace has. Numbers are indexes of links.
@@ -29,7 +31,7 @@ pub(crate) struct NamespaceState {
     /// By name: the index, and whether the link is up.
     pub links: BTreeMap<String, (u32, bool)>,
     pub addresses: BTreeSet<(u32, IpAddr)>,
-    pub neighbours: BTreeSet<(u32, IpAddr)>,
+    pub neighbors: BTreeSet<(u32, IpAddr)>,
     pub routes: BTreeMap<Ipv4Net, Route>,
     pub routes6: BTreeSet<Ipv6Net>,
     pub policy_routes: BTreeSet<Selector>,
@@ -45,24 +47,25 @@ impl Links {
 fn read_here() -> io::Result<NamespaceState> {
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
     let mut state = NamespaceState::default();
-    dump(&socket, libc::RTM_GETLINK, LINK_HEADER, |header, all| {
-        let up = number(header, LINK_FLAGS_AT) & libc::IFF_UP as u32 != 0;
-        let name = attributes(all).find(|(kind, _)| *kind == libc::IFLA_IFNAME);
+    dump(&socket, libc::RTM_GETLINK, LINK_HEADER_LEN, |header, attrs| {
+        let up = read_u32(header, LINK_FLAGS_OFFSET) & libc::IFF_UP as u32 != 0;
+        let name = attributes(attrs).find(|(kind, _)| *kind == libc::IFLA_IFNAME);
         let name = name.map_or(&[][..], |(_, name)| name.strip_suffix(&[0]).unwrap_or(name));
         let name = String::from_utf8_lossy(name).into_owned();
-        state.links.insert(name, (number(header, INDEX_AT), up));
+        state.links.insert(name, (read_u32(header, INDEX_OFFSET), up));
     })?;
-    dump(&socket, libc::RTM_GETADDR, ADDRESS_HEADER, |header, all| {
+    dump(&socket, libc::RTM_GETADDR, ADDRESS_HEADER_LEN, |header, attrs| {
         // IPv6 addresses have only the second attribute.
-        let own = attributes(all).find(|(kind, _)| *kind == libc::IFA_LOCAL);
-        let own = own.or_else(|| attributes(all).find(|(kind, _)| *kind == libc::IFA_ADDRESS));
-        let own = own.and_then(|(_, value)| address(value));
-        state.addresses.extend(own.map(|own| (number(header, INDEX_AT), own)));
+        let local = attributes(attrs).find(|(kind, _)| *kind == libc::IFA_LOCAL);
+        let local =
+            local.or_else(|| attributes(attrs).find(|(kind, _)| *kind == libc::IFA_ADDRESS));
+        let local = local.and_then(|(_, value)| parse_address(value));
+        state.addresses.extend(local.map(|local| (read_u32(header, INDEX_OFFSET), local)));
     })?;
-    dump(&socket, libc::RTM_GETNEIGH, NEIGHBOUR_HEADER, |header, all| {
-        let to = attributes(all).find(|(kind, _)| *kind == libc::NDA_DST);
-        let to = to.and_then(|(_, value)| address(value));
-        state.neighbours.extend(to.map(|to| (number(header, INDEX_AT), to)));
+    dump(&socket, libc::RTM_GETNEIGH, NEIGHBOR_HEADER_LEN, |header, attrs| {
+        let to = attributes(attrs).find(|(kind, _)| *kind == libc::NDA_DST);
+        let to = to.and_then(|(_, value)| parse_address(value));
+        state.neighbors.extend(to.map(|to| (read_u32(header, INDEX_OFFSET), to)));
     })?;
     let routes = route::list_on(&socket)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
@@ -74,24 +77,25 @@ fn read_here() -> io::Result<NamespaceState> {
 
 /// [`Links::wait_ready`] for a thread: by the index of the link, on a socket of its namespace.
 pub(crate) fn wait_ready_on(socket: &Socket, link: u32) -> io::Result<()> {
-    for _ in 0..READY_TRIES {
+    for _ in 0..READY_MAX_ATTEMPTS {
         let mut request = Buffer::default();
-        request.plain(libc::RTM_GETLINK, NLM_F_ACK, 1, |body| {
-            let mut header = [0; LINK_HEADER];
-            header[INDEX_AT..INDEX_AT + 4].copy_from_slice(&link.to_ne_bytes());
+        request.netlink_message(libc::RTM_GETLINK, NLM_F_ACK, 1, |body| {
+            let mut header = [0; LINK_HEADER_LEN];
+            header[INDEX_OFFSET..INDEX_OFFSET + 4].copy_from_slice(&link.to_ne_bytes());
             body.raw(&header);
         });
         let mut ready = false;
         socket.send(&request)?;
         socket.receive(1, |body| {
-            let all = attributes(body.get(LINK_HEADER..).unwrap_or_default());
-            ready |=
-                all.into_iter().any(|is| is == (libc::IFLA_OPERSTATE, &[libc::IF_OPER_UP as u8]));
+            let attrs = attributes(body.get(LINK_HEADER_LEN..).unwrap_or_default());
+            ready |= attrs
+                .into_iter()
+                .any(|attr| attr == (libc::IFLA_OPERSTATE, &[libc::IF_OPER_UP as u8]));
         })?;
         if ready {
             return Ok(());
         }
-        thread::sleep(READY_PAUSE);
+        thread::sleep(READY_POLL_INTERVAL);
     }
     Err(io::Error::from_raw_os_error(libc::ETIMEDOUT))
 }
@@ -101,24 +105,24 @@ fn dump(
     socket: &Socket,
     kind: u16,
     header: usize,
-    mut each: impl FnMut(&[u8], &[u8]),
+    mut callback: impl FnMut(&[u8], &[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.plain(kind, NLM_F_DUMP, 1, |body| body.raw(&vec![0; header]));
+    request.netlink_message(kind, NLM_F_DUMP, 1, |body| body.raw(&vec![0; header]));
     socket.send(&request)?;
     socket.receive(1, |body| {
         if body.len() >= header {
-            each(&body[..header], &body[header..]);
+            callback(&body[..header], &body[header..]);
         }
     })
 }
 
-fn number(header: &[u8], at: usize) -> u32 {
-    let four = header.get(at..at + 4).and_then(|four| four.try_into().ok());
-    four.map_or(0, u32::from_ne_bytes)
+fn read_u32(header: &[u8], offset: usize) -> u32 {
+    let bytes = header.get(offset..offset + 4).and_then(|bytes| bytes.try_into().ok());
+    bytes.map_or(0, u32::from_ne_bytes)
 }
 
-fn address(value: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(value).map(|four| IpAddr::V4(Ipv4Addr::from(four)));
-    four.or_else(|_| <[u8; 16]>::try_from(value).map(|ipv6| IpAddr::V6(Ipv6Addr::from(ipv6)))).ok()
+fn parse_address(value: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(value).map(|ipv4| IpAddr::V4(Ipv4Addr::from(ipv4)));
+    ipv4.or_else(|_| <[u8; 16]>::try_from(value).map(|ipv6| IpAddr::V6(Ipv6Addr::from(ipv6)))).ok()
 }

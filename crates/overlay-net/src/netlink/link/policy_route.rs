@@ -17,19 +17,19 @@ use crate::error::{Context, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
 /// The first table of routes by mark. People number tables far lower by hand.
-const TABLE_OF_MARKS: u32 = 0x5357_0000;
+const MARK_TABLE_BASE: u32 = 0x5357_0000;
 /// The table of the one route by source address.
-const TABLE_OF_SOURCE: u32 = 0x5358_0000;
+const SOURCE_TABLE: u32 = 0x5358_0000;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 /// Priorities of the rules: the kernel asks them in this order, and the main table after them.
 const PRIORITY_UNMARKED: u32 = 5000;
 const PRIORITY: u32 = 5001;
 
 // Offsets in `struct fib_rule_hdr`, its size, and numbers that the `libc` crate lacks (linux/fib_rules.h).
-const HEADER: usize = 12;
-const FAMILY_AT: usize = 0;
-const SRC_LEN_AT: usize = 2;
-const ACTION_AT: usize = 7;
+const HEADER_LEN: usize = 12;
+const FAMILY_OFFSET: usize = 0;
+const SRC_LEN_OFFSET: usize = 2;
+const ACTION_OFFSET: usize = 7;
 const FR_ACT_TO_TBL: u8 = 1;
 const FRA_SRC: u16 = 2;
 const FRA_PRIORITY: u16 = 6;
@@ -63,14 +63,14 @@ impl Links {
         selector: Selector,
         route: Option<Route>,
     ) -> Result<()> {
-        let set = self.ns.run(move || set_policy_route_here(selector, route)).await?;
-        set.context(|| format!("add policy route {selector}"))
+        let result = self.ns.run(move || set_policy_route_here(selector, route)).await?;
+        result.context(|| format!("add policy route {selector}"))
     }
 
     /// Deletes a policy route, if it is there.
     pub(crate) async fn delete_policy_route(&self, selector: Selector) -> Result<()> {
-        let deleted = self.ns.run(move || delete_here(selector)).await?;
-        deleted.context(|| format!("delete policy route {selector}"))
+        let result = self.ns.run(move || delete_here(selector)).await?;
+        result.context(|| format!("delete policy route {selector}"))
     }
 }
 
@@ -88,17 +88,17 @@ impl Selector {
     fn table(self) -> u32 {
         match self {
             Self::Unmarked => TABLE_MAIN,
-            Self::Mark(mark) => TABLE_OF_MARKS + u32::from(mark),
-            Self::Source(_) => TABLE_OF_SOURCE,
+            Self::Mark(mark) => MARK_TABLE_BASE + u32::from(mark),
+            Self::Source(_) => SOURCE_TABLE,
         }
     }
 
     /// Writes the rule.
     fn write(self, body: &mut Buffer) {
-        let mut header = [0; HEADER];
-        header[FAMILY_AT] = libc::AF_INET as u8;
-        header[SRC_LEN_AT] = if matches!(self, Self::Source(_)) { 32 } else { 0 };
-        header[ACTION_AT] = FR_ACT_TO_TBL;
+        let mut header = [0; HEADER_LEN];
+        header[FAMILY_OFFSET] = libc::AF_INET as u8;
+        header[SRC_LEN_OFFSET] = if matches!(self, Self::Source(_)) { 32 } else { 0 };
+        header[ACTION_OFFSET] = FR_ACT_TO_TBL;
         body.raw(&header);
         let mark = |body: &mut Buffer, mark: u16| {
             body.attribute(FRA_FWMARK, &u32::from(mark).to_ne_bytes());
@@ -147,13 +147,13 @@ fn change_rule(
     kind: u16,
     flags: u16,
     selector: Selector,
-    accepted: i32,
+    ignored_errno: i32,
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.plain(kind, flags | NLM_F_ACK, 1, |body| selector.write(body));
+    request.netlink_message(kind, flags | NLM_F_ACK, 1, |body| selector.write(body));
     socket.send(&request)?;
     match socket.receive(1, |_| {}) {
-        Err(error) if error.raw_os_error() == Some(accepted) => Ok(()),
+        Err(error) if error.raw_os_error() == Some(ignored_errno) => Ok(()),
         other => other,
     }
 }
@@ -161,14 +161,14 @@ fn change_rule(
 pub(super) fn list_here() -> io::Result<PolicyRoutes> {
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.plain(libc::RTM_GETRULE, NLM_F_DUMP, 1, |body| {
-        let mut header = [0; HEADER];
-        header[FAMILY_AT] = libc::AF_INET as u8;
+    request.netlink_message(libc::RTM_GETRULE, NLM_F_DUMP, 1, |body| {
+        let mut header = [0; HEADER_LEN];
+        header[FAMILY_OFFSET] = libc::AF_INET as u8;
         body.raw(&header);
     });
     let mut selectors = BTreeSet::new();
     socket.send(&request)?;
-    socket.receive(1, |body| selectors.extend(read(body)))?;
+    socket.receive(1, |body| selectors.extend(parse_rule(body)))?;
     let routes = route::list_on(&socket)?;
     let route = |selector: &Selector| match selector {
         Selector::Unmarked => None,
@@ -177,9 +177,9 @@ pub(super) fn list_here() -> io::Result<PolicyRoutes> {
     Ok(selectors.into_iter().map(|selector| (selector, route(&selector))).collect())
 }
 
-fn read(body: &[u8]) -> Option<Selector> {
+fn parse_rule(body: &[u8]) -> Option<Selector> {
     let (mut source, mut mark, mut table, mut priority) = (None, 0, 0, 0);
-    for (kind, value) in attributes(body.get(HEADER..)?) {
+    for (kind, value) in attributes(body.get(HEADER_LEN..)?) {
         let Ok(value) = <[u8; 4]>::try_from(value) else { continue };
         match kind {
             FRA_SRC => source = Some(Ipv4Addr::from(value)),
@@ -191,8 +191,8 @@ fn read(body: &[u8]) -> Option<Selector> {
     }
     match (priority, table) {
         (PRIORITY_UNMARKED, TABLE_MAIN) => Some(Selector::Unmarked),
-        (PRIORITY, TABLE_OF_SOURCE) => source.map(Selector::Source),
-        (PRIORITY, _) if table.checked_sub(TABLE_OF_MARKS) == Some(mark) => {
+        (PRIORITY, SOURCE_TABLE) => source.map(Selector::Source),
+        (PRIORITY, _) if table.checked_sub(MARK_TABLE_BASE) == Some(mark) => {
             u16::try_from(mark).ok().map(Selector::Mark)
         }
         _ => None,

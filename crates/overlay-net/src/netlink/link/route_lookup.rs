@@ -7,7 +7,7 @@ use netlink_packet_core::NLM_F_ACK;
 use nix::sys::socket::SockProtocol;
 
 use super::Links;
-use super::route::{DST_LEN_AT, FAMILY_AT, HEADER};
+use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN};
 use crate::error::{Context, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
@@ -16,7 +16,7 @@ const RTAX_MTU: u16 = 2;
 
 /// The route to one address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FoundRoute {
+pub(crate) struct ResolvedRoute {
     /// Index of the link that packets leave by.
     pub link: u32,
     /// Largest packet in bytes, if the route itself limits it.
@@ -25,36 +25,36 @@ pub(crate) struct FoundRoute {
 
 impl Links {
     /// The route that a packet to `to` takes.
-    pub(crate) async fn lookup_route(&self, to: Ipv4Addr) -> Result<FoundRoute> {
+    pub(crate) async fn lookup_route(&self, to: Ipv4Addr) -> Result<ResolvedRoute> {
         let lookup = move || lookup_here(to).context(|| format!("look up the route to {to}"));
         self.ns.run(lookup).await?
     }
 }
 
-fn lookup_here(to: Ipv4Addr) -> io::Result<FoundRoute> {
+fn lookup_here(to: Ipv4Addr) -> io::Result<ResolvedRoute> {
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.plain(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
-        let mut header = [0; HEADER];
-        (header[FAMILY_AT], header[DST_LEN_AT]) = (libc::AF_INET as u8, 32);
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
+        let mut header = [0; HEADER_LEN];
+        (header[FAMILY_OFFSET], header[DST_LEN_OFFSET]) = (libc::AF_INET as u8, 32);
         body.raw(&header);
         body.attribute(libc::RTA_DST, &to.octets());
     });
-    let mut route = FoundRoute::default();
+    let mut route = ResolvedRoute::default();
     socket.send(&request)?;
-    socket.receive(1, |body| route = read(body.get(HEADER..).unwrap_or_default()))?;
+    socket.receive(1, |body| route = parse_route(body.get(HEADER_LEN..).unwrap_or_default()))?;
     Ok(route)
 }
 
-fn read(bytes: &[u8]) -> FoundRoute {
-    let number = |value: &[u8]| value.try_into().ok().map(u32::from_ne_bytes);
-    let mut route = FoundRoute::default();
+fn parse_route(bytes: &[u8]) -> ResolvedRoute {
+    let parse_u32 = |value: &[u8]| value.try_into().ok().map(u32::from_ne_bytes);
+    let mut route = ResolvedRoute::default();
     for (kind, value) in attributes(bytes) {
         match kind {
-            libc::RTA_OIF => route.link = number(value).unwrap_or_default(),
+            libc::RTA_OIF => route.link = parse_u32(value).unwrap_or_default(),
             libc::RTA_METRICS => {
                 let mtu = attributes(value).find(|(kind, _)| *kind == RTAX_MTU);
-                route.mtu = mtu.and_then(|(_, value)| number(value));
+                route.mtu = mtu.and_then(|(_, value)| parse_u32(value));
             }
             _ => {}
         }

@@ -6,7 +6,7 @@ use super::*;
 use crate::testbed::Scratch;
 
 #[tokio::test]
-async fn two_namespaces_on_a_bridge_talk_and_a_second_run_adopts() {
+async fn bridge_connects_namespaces_and_setup_is_idempotent() {
     let scratch = Scratch::new();
     let (hub, a, b) = (scratch.ns("hub").await, scratch.ns("a").await, scratch.ns("b").await);
     let links = Links::open(&hub).await.unwrap();
@@ -35,7 +35,7 @@ async fn two_namespaces_on_a_bridge_talk_and_a_second_run_adopts() {
     // The same hardware address twice would not do on one segment.
     let inside = Links::open(&b).await.unwrap();
     let message = LinkUnspec::new_with_name("eth0").address(vec![2, 0, 0, 0, 0, 8]).build();
-    inside.change(message, || "set mac".to_owned()).await.unwrap();
+    inside.modify(message, || "set mac".to_owned()).await.unwrap();
     let listener = b.run(|| TcpListener::bind("192.0.2.2:0").unwrap()).await.unwrap();
     let to = listener.local_addr().unwrap();
     a.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
@@ -45,7 +45,7 @@ async fn two_namespaces_on_a_bridge_talk_and_a_second_run_adopts() {
 }
 
 #[tokio::test]
-async fn routes_and_neighbours_read_back_as_they_were_set() {
+async fn routes_and_neighbors_round_trip() {
     let scratch = Scratch::new();
     let (host, inner) = (scratch.ns("host").await, scratch.ns("inner").await);
     let outside = Links::open(&host).await.unwrap();
@@ -72,17 +72,17 @@ async fn routes_and_neighbours_read_back_as_they_were_set() {
         links.set_route(to, route).await.unwrap();
     }
     assert_eq!(links.routes().await.unwrap(), routes.into_iter().collect());
-    let address = Neighbour::Address { address: gateway, mac: [2, 2, 2, 2, 2, 2] };
+    let address = Neighbor::Address { address: gateway, mac: [2, 2, 2, 2, 2, 2] };
     let node = "192.0.2.2".parse().unwrap();
-    let forward = Neighbour::Fdb { mac: [2, 2, 2, 2, 2, 2], node };
-    links.set_neighbour(link, address).await.unwrap();
-    links.set_neighbour(link, forward).await.unwrap();
-    assert_eq!(links.neighbours().await.unwrap(), [(link, address)]);
+    let forward = Neighbor::Fdb { mac: [2, 2, 2, 2, 2, 2], node };
+    links.set_neighbor(link, address).await.unwrap();
+    links.set_neighbor(link, forward).await.unwrap();
+    assert_eq!(links.neighbors().await.unwrap(), [(link, address)]);
     assert_eq!(links.fdb().await.unwrap(), [(link, forward)]);
     for entry in [address, forward, address, forward] {
-        links.delete_neighbour(link, entry).await.unwrap();
+        links.delete_neighbor(link, entry).await.unwrap();
     }
-    assert!(links.neighbours().await.unwrap().is_empty());
+    assert!(links.neighbors().await.unwrap().is_empty());
     assert!(links.fdb().await.unwrap().is_empty());
     for (to, _) in routes {
         links.delete_route(to).await.unwrap();

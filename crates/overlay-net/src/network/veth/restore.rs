@@ -11,11 +11,11 @@ use crate::change::{Changes, ObjectKind};
 use crate::error::Result;
 use crate::kernel::netns::NetNs;
 use crate::naming;
-use crate::netlink::link::{Links, NamespaceState, Neighbour, Route, Selector};
+use crate::netlink::link::{Links, NamespaceState, Neighbor, Route, Selector};
 
 /// What a container's end of a link lacks.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Missing {
+pub(crate) struct MissingConfig {
     link: u32,
     up: bool,
     address: bool,
@@ -28,33 +28,33 @@ pub(crate) struct Missing {
 
 impl VethLink<'_> {
     /// Compares the container's end with what was made; none when nothing is missing.
-    pub fn missing(&self, found: &NamespaceState) -> Option<Missing> {
+    pub fn find_missing(&self, state: &NamespaceState) -> Option<MissingConfig> {
         // Without this end the other one is gone too, and the network makes both anew.
-        let (link, up) = found.links.get(&naming::eth(self.position)).copied()?;
-        let has = |address: IpAddr| found.addresses.contains(&(link, address));
-        let knows = |address: IpAddr| found.neighbours.contains(&(link, address));
+        let (link, up) = state.links.get(&naming::eth(self.position)).copied()?;
+        let is_assigned = |address: IpAddr| state.addresses.contains(&(link, address));
+        let has_neighbor = |address: IpAddr| state.neighbors.contains(&(link, address));
         let source = Selector::Source(self.address);
         let routes = self.routes(link).into_iter();
-        let missing = Missing {
+        let missing = MissingConfig {
             link,
             up: !up,
-            address: !has(self.address.into()),
-            gateway: !knows(self.network.gateway.into()),
-            routes: routes.filter(|(to, _)| !found.routes.contains_key(to)).collect(),
-            policy_route: self.network.ingress && !found.policy_routes.contains(&source),
+            address: !is_assigned(self.address.into()),
+            gateway: !has_neighbor(self.network.gateway.into()),
+            routes: routes.filter(|(to, _)| !state.routes.contains_key(to)).collect(),
+            policy_route: self.network.ingress && !state.policy_routes.contains(&source),
             ipv6: self.network.ipv6.is_some_and(|ipv6| {
-                let is_routed = found.routes6.contains(&ipv6.subnet.trunc());
-                let has_address = has(ipv6.address_of(self.address).into());
-                !has_address || !knows(ipv6.gateway.into()) || !is_routed
+                let is_routed = state.routes6.contains(&ipv6.subnet.trunc());
+                let has_address = is_assigned(ipv6.derive_address(self.address).into());
+                !has_address || !has_neighbor(ipv6.gateway.into()) || !is_routed
             }),
         };
-        (missing != Missing { link, ..Missing::default() }).then_some(missing)
+        (missing != MissingConfig { link, ..MissingConfig::default() }).then_some(missing)
     }
 
     /// Finds what is missing in the container's namespace, which is pinned at `pin`, and restores it.
-    pub async fn complete(&self, pin: &Path, changes: &mut Changes) -> Result<()> {
+    pub async fn repair(&self, pin: &Path, changes: &mut Changes) -> Result<()> {
         let ns = NetNs::open(pin)?;
-        match self.missing(&Links::read_namespace(&ns).await?) {
+        match self.find_missing(&Links::read_namespace(&ns).await?) {
             Some(missing) => self.restore(&Links::open(&ns).await?, missing, changes).await,
             None => Ok(()),
         }
@@ -64,35 +64,35 @@ impl VethLink<'_> {
     pub async fn restore(
         &self,
         inner: &Links,
-        missing: Missing,
+        missing: MissingConfig,
         changes: &mut Changes,
     ) -> Result<()> {
         let (link, eth) = (missing.link, naming::eth(self.position));
         if missing.up {
             inner.set_up(&eth).await?;
-            changes.note(ObjectKind::Link, &eth);
+            changes.record(ObjectKind::Link, &eth);
         }
         if missing.address {
             self.add_address(inner, link).await?;
-            changes.note(ObjectKind::Address, self.address);
+            changes.record(ObjectKind::Address, self.address);
         }
         if missing.gateway {
             let (address, mac) = (self.network.gateway, naming::ROUTER_MAC);
-            inner.set_neighbour(link, Neighbour::Address { address, mac }).await?;
-            changes.note(ObjectKind::Neighbour, address);
+            inner.set_neighbor(link, Neighbor::Address { address, mac }).await?;
+            changes.record(ObjectKind::Neighbor, address);
         }
         if !missing.routes.is_empty() {
-            missing.routes.iter().for_each(|(to, _)| changes.note(ObjectKind::Route, to));
+            missing.routes.iter().for_each(|(to, _)| changes.record(ObjectKind::Route, to));
             inner.set_routes(missing.routes).await?;
         }
         if missing.policy_route {
             let source = Selector::Source(self.address);
             inner.set_policy_route(source, Some(self.via_gateway(link))).await?;
-            changes.note(ObjectKind::PolicyRoute, source);
+            changes.record(ObjectKind::PolicyRoute, source);
         }
         if let Some(subnet) = self.network.ipv6.filter(|_| missing.ipv6) {
             self.configure_ipv6(inner, &eth, subnet).await?;
-            changes.note(ObjectKind::Address, subnet.address_of(self.address));
+            changes.record(ObjectKind::Address, subnet.derive_address(self.address));
         }
         Ok(())
     }

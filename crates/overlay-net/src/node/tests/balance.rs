@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::world::*;
+use super::harness::*;
 use crate::kernel::netns::NetNs;
 use crate::netfilter::conntrack::{Flow, Flows};
 use crate::table::{Balance, IDLE_MAX, NetworkTable, Policy};
@@ -18,22 +18,22 @@ fn balanced(backends: &[u8], balance: Balance) -> impl Fn(&mut NetworkTable) {
     move |table| table.vips = vec![service.clone()]
 }
 
-async fn answers(from: &NetNs, count: usize) -> Vec<String> {
-    let mut all = vec![];
+async fn collect_responses(from: &NetNs, count: usize) -> Vec<String> {
+    let mut responses = vec![];
     for _ in 0..count {
-        all.push(ask_tcp(from, (address(1, 5), 80)).await.unwrap());
+        responses.push(request_tcp(from, (address(1, 5), 80)).await.unwrap());
     }
-    all
+    responses
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_keeps_its_backend_where_connections_are_shared_by_source() {
+async fn source_hash_pins_client_to_backend() {
     let world = World::new(2).await;
-    let all = [(0, 10), (0, 11), (1, 12), (0, 13), (0, 14), (0, 15), (1, 16)];
+    let endpoints = [(0, 10), (0, 11), (1, 12), (0, 13), (0, 14), (0, 15), (1, 16)];
     let policy = |policy| Balance { policy, idle: None };
-    world.apply(1, &all, balanced(&[11, 12], policy(Policy::SourceHash))).await;
+    world.apply(1, &endpoints, balanced(&[11, 12], policy(Policy::SourceHash))).await;
     let mut clients = vec![];
-    for (host, last) in all {
+    for (host, last) in endpoints {
         let ns = world.container(host, 1, last, vec![]).await;
         if [11, 12].contains(&last) {
             serve_tcp(&ns, 80, &format!("{last}")).await;
@@ -43,20 +43,20 @@ async fn a_client_keeps_its_backend_where_connections_are_shared_by_source() {
     }
     let mut used = BTreeSet::new();
     for client in &clients {
-        let all: BTreeSet<String> = answers(client, 10).await.into_iter().collect();
-        assert_eq!(all.len(), 1, "{all:?} {}", ruleset(client).await);
-        used.extend(all.iter().map(|answer| answer[..2].to_owned()));
+        let responses: BTreeSet<String> = collect_responses(client, 10).await.into_iter().collect();
+        assert_eq!(responses.len(), 1, "{responses:?} {}", ruleset(client).await);
+        used.extend(responses.iter().map(|response| response[..2].to_owned()));
     }
     assert_eq!(used.len(), 2, "all clients have the same backend");
     // A random choice uses both, and not in turn.
-    world.apply(1, &all, balanced(&[11, 12], policy(Policy::Random))).await;
-    let picked = answers(&clients[0], 60).await;
-    let same = picked.windows(2).filter(|pair| pair[0] == pair[1]).count();
-    assert!((1..59).contains(&same), "{same} of 59 like the one before");
+    world.apply(1, &endpoints, balanced(&[11, 12], policy(Policy::Random))).await;
+    let responses = collect_responses(&clients[0], 60).await;
+    let repeats = responses.windows(2).filter(|pair| pair[0] == pair[1]).count();
+    assert!((1..59).contains(&repeats), "{repeats} of 59 like the one before");
 }
 
 /// The flows of a client's port in the network's namespace on a host.
-async fn remembered(host: &Host, port: u16) -> usize {
+async fn count_flows(host: &Host, port: u16) -> usize {
     let pin = host.config.run_dir.join("net/network/net1");
     let (sender, receiver) = std::sync::mpsc::channel();
     let inner = NetNs::open(&pin).unwrap();
@@ -65,10 +65,10 @@ async fn remembered(host: &Host, port: u16) -> usize {
         false
     };
     Flows::open(&inner).await.unwrap().delete(list).await.unwrap();
-    receiver.into_iter().filter(|seen| *seen == port).count()
+    receiver.into_iter().filter(|source_port| *source_port == port).count()
 }
 
-async fn silent_until_forgotten(world: &World, from: &NetNs, to: Ipv4Addr) -> TcpStream {
+async fn idle_until_expired(world: &World, from: &NetNs, to: Ipv4Addr) -> TcpStream {
     let open = move || {
         let mut stream = TcpStream::connect((to, 80)).unwrap();
         echo(&mut stream).unwrap();
@@ -76,42 +76,42 @@ async fn silent_until_forgotten(world: &World, from: &NetNs, to: Ipv4Addr) -> Tc
     };
     let stream = from.run(open).await.unwrap();
     let port = stream.local_addr().unwrap().port();
-    let since = Instant::now();
-    while remembered(&world.hosts[0], port).await > 0 {
-        assert!(since.elapsed() < TIMEOUT, "still remembered");
+    let start = Instant::now();
+    while count_flows(&world.hosts[0], port).await > 0 {
+        assert!(start.elapsed() < TIMEOUT, "still remembered");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stream
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_was_silent_for_too_long_is_reset_whoever_speaks_first() {
+async fn expired_connection_resets_on_client_write() {
     let world = World::new(2).await;
-    let all = [(0, 10), (1, 12)];
+    let endpoints = [(0, 10), (1, 12)];
     let short = Balance { idle: Some(1), ..Balance::default() };
-    world.apply(1, &all, balanced(&[12], short)).await;
+    world.apply(1, &endpoints, balanced(&[12], short)).await;
     let client = world.container(0, 1, 10, vec![]).await;
     serve_echo(&world.container(1, 1, 12, vec![]).await, 80).await;
-    let mut stream = silent_until_forgotten(&world, &client, address(1, 5)).await;
+    let mut stream = idle_until_expired(&world, &client, address(1, 5)).await;
     let reset = echo(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
     // Without a timeout of the service, the kernel's default applies.
-    world.apply(1, &all, balanced(&[12], Balance::default())).await;
+    world.apply(1, &endpoints, balanced(&[12], Balance::default())).await;
     let open = move || TcpStream::connect((address(1, 5), 80)).unwrap();
-    let mut lasting = client.run(open).await.unwrap();
-    echo(&mut lasting).unwrap();
+    let mut long_lived = client.run(open).await.unwrap();
+    echo(&mut long_lived).unwrap();
     let inner = NetNs::open(&world.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established";
-    let kept: u32 = inner
+    let timeout: u32 = inner
         .run(move || std::fs::read_to_string(setting).unwrap().trim().parse().unwrap())
         .await
         .unwrap();
-    assert!(kept >= 8100 && kept == IDLE_MAX, "{kept} s");
-    assert_eq!(remembered(&world.hosts[0], lasting.local_addr().unwrap().port()).await, 1);
+    assert!(timeout >= 8100 && timeout == IDLE_MAX, "{timeout} s");
+    assert_eq!(count_flows(&world.hosts[0], long_lived.local_addr().unwrap().port()).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_speaks_into_a_forgotten_connection_is_told_so() {
+async fn expired_connection_resets_on_server_write() {
     let world = World::new(2).await;
     let short = Balance { idle: Some(1), ..Balance::default() };
     world.apply(1, &[(0, 10), (1, 12)], balanced(&[12], short)).await;
@@ -125,11 +125,11 @@ async fn a_server_that_speaks_into_a_forgotten_connection_is_told_so() {
         stream.write_all(b"x").unwrap();
         stream
     });
-    let stream = silent_until_forgotten(&world, &client, address(1, 5)).await;
-    let mut served = accepted.join().unwrap();
-    served.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
-    served.write_all(b"late").unwrap();
-    let reset = served.read(&mut [0]).unwrap_err();
+    let stream = idle_until_expired(&world, &client, address(1, 5)).await;
+    let mut server_stream = accepted.join().unwrap();
+    server_stream.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
+    server_stream.write_all(b"late").unwrap();
+    let reset = server_stream.read(&mut [0]).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
     drop(stream);
 }

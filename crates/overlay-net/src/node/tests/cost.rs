@@ -2,30 +2,31 @@
 
 use std::time::Instant;
 
-use super::world::*;
+use super::harness::*;
 use crate::table::{Attachment, Balance, RemoteEndpoint, Vip};
 
 const SERVICES: u16 = 1000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_endpoint_more_among_a_thousand_services_is_a_few_changes() {
+async fn adding_endpoint_to_large_network_is_incremental() {
     let world = World::new(2).await;
     let net = &world.hosts[0].net;
     let mut table = world.table(1, 0, &[]);
     table.subnet = "10.0.0.0/16".parse().unwrap();
-    let at = |n: u16| std::net::Ipv4Addr::new(10, 0, 100 + (n / 250) as u8, (n % 250) as u8);
+    let nth_address =
+        |n: u16| std::net::Ipv4Addr::new(10, 0, 100 + (n / 250) as u8, (n % 250) as u8);
     let node_address = node_address(1, 1);
     for n in 0..SERVICES {
-        let backends: Vec<_> = (0..3).map(|b| at(SERVICES + n * 3 + b)).collect();
+        let backends: Vec<_> = (0..3).map(|b| nth_address(SERVICES + n * 3 + b)).collect();
         let remote = |address: &_| RemoteEndpoint { address: *address, node_address };
         table.endpoints.extend(backends.iter().map(remote));
-        table.vips.push(Vip { address: at(n), backends, balance: Balance::default() });
+        table.vips.push(Vip { address: nth_address(n), backends, balance: Balance::default() });
     }
     let start = Instant::now();
     net.apply(table.clone()).await.unwrap();
     println!("first apply: {:?}", start.elapsed());
     for n in 0..5 {
-        let address = at(SERVICES * 4 + n);
+        let address = nth_address(SERVICES * 4 + n);
         table.endpoints.push(RemoteEndpoint { address, node_address });
         table.vips[7].backends.push(address);
         let start = Instant::now();

@@ -3,74 +3,82 @@
 use std::net::IpAddr;
 use std::process::Command;
 
-use swarm_tunnel::keyring::Secret;
+use swarm_wireguard::keyring::Secret;
 
-use super::world::*;
+use super::harness::*;
 use crate::kernel::capture::Capture;
 use crate::netlink::link::Links;
 use crate::node::NodeNet;
 use crate::table::{Ipv6Subnet, NetworkTable};
 use crate::tunnel::Mesh;
 
-const WORD: &str = "a word that stands out";
+const MARKER: &str = "a word that stands out";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_reach_each_other_and_the_wire_shows_nothing_of_what_they_say() {
+async fn encrypted_network_hides_payload_on_wire() {
     let world = World::new(2).await;
     world.start_tunnels().await;
     let ipv6 =
         Ipv6Subnet { subnet: "fd00::/64".parse().unwrap(), gateway: "fd00::1".parse().unwrap() };
     for (net, encrypted, mtu) in [(1, true, 1390), (2, false, 1450)] {
-        let shape = |table: &mut NetworkTable| {
+        let configure = |table: &mut NetworkTable| {
             table.encrypted = encrypted;
             table.ipv6 = Some(ipv6);
             table.vips = vec![vip(net, 5, &[20 + net])];
         };
-        world.apply(net, &[(0, 10 + net), (1, 20 + net)], shape).await;
+        world.apply(net, &[(0, 10 + net), (1, 20 + net)], configure).await;
         let a = world.container(0, net, 10 + net, vec![]).await;
         let b = world.container(1, net, 20 + net, vec![]).await;
         let link = Links::open(&a).await.unwrap().find("eth0").await.unwrap().unwrap();
         assert_eq!(link.mtu, mtu);
-        serve_tcp(&b, 80, WORD).await;
+        serve_tcp(&b, 80, MARKER).await;
         serve_echo(&b, 81).await;
-        let wire = world.hub.run(|| Capture::start(WORD.as_bytes())).await.unwrap().unwrap();
-        let far = address(net, 20 + net);
-        for to in [IpAddr::V4(far), IpAddr::V4(address(net, 5)), IpAddr::V6(ipv6.address_of(far))] {
-            let answer = ask_tcp(&a, (to, 80)).await.unwrap();
-            assert!(answer.starts_with(WORD), "{answer}");
-            a.run(move || megabyte((to, 81).into())).await.unwrap().unwrap();
+        let capture = world.hub.run(|| Capture::start(MARKER.as_bytes())).await.unwrap().unwrap();
+        let remote = address(net, 20 + net);
+        for to in [
+            IpAddr::V4(remote),
+            IpAddr::V4(address(net, 5)),
+            IpAddr::V6(ipv6.derive_address(remote)),
+        ] {
+            let response = request_tcp(&a, (to, 80)).await.unwrap();
+            assert!(response.starts_with(MARKER), "{response}");
+            a.run(move || echo_megabyte((to, 81).into())).await.unwrap().unwrap();
         }
-        let captured = wire.finish();
+        let captured = capture.finish();
         assert_eq!(captured.marked > 0, !encrypted, "{captured:?}");
         assert!(captured.frames > 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_tells_the_mtu_of_paths_and_whether_packets_can_be_read_or_forged() {
+async fn probe_reports_mtu_plaintext_and_spoofing() {
     let world = World::new(3).await;
     world.start_tunnels().await;
     // The third host silently drops larger packets.
     let rule = "table ip narrow { chain in { type filter hook prerouting priority -300; \
                 ip length > 1300 drop; }; }";
-    let narrow = move || Command::new("nft").arg(rule).status().unwrap().success();
-    assert!(world.hosts[2].ns.run(narrow).await.unwrap());
+    let limit_mtu = move || Command::new("nft").arg(rule).status().unwrap().success();
+    assert!(world.hosts[2].ns.run(limit_mtu).await.unwrap());
     for (net, encrypted, overhead) in [(1, true, 110), (2, false, 50)] {
         world.apply(net, &[], |table| table.encrypted = encrypted).await;
-        let found = world.hosts[0].net.probe(&format!("net{net}")).await.unwrap();
-        assert_eq!((found.mtu, found.readable > 0), (1500 - overhead, !encrypted), "{found:?}");
-        let [near, far] = &found.paths[..] else { panic!("{found:?}") };
-        assert!(near.round_trip.is_some() && near.mtu == found.mtu, "{found:?}");
-        assert!(!near.accepts_forged && !far.accepts_forged, "{found:?}");
-        assert_eq!(far.mtu, 1300 - overhead, "{found:?}");
+        let report = world.hosts[0].net.probe(&format!("net{net}")).await.unwrap();
+        assert_eq!(
+            (report.mtu, report.plaintext_packets > 0),
+            (1500 - overhead, !encrypted),
+            "{report:?}"
+        );
+        let [healthy, limited] = &report.paths[..] else { panic!("{report:?}") };
+        assert!(healthy.round_trip.is_some() && healthy.mtu == report.mtu, "{report:?}");
+        assert!(!healthy.accepts_spoofed && !limited.accepts_spoofed, "{report:?}");
+        assert_eq!(limited.mtu, 1300 - overhead, "{report:?}");
     }
     world.hosts[1].net.remove("net1").await.unwrap();
-    let found = world.hosts[0].net.probe("net1").await.unwrap();
-    assert_eq!((found.paths[0].round_trip, found.paths[0].mtu), (None, 0), "{found:?}");
+    let report = world.hosts[0].net.probe("net1").await.unwrap();
+    assert_eq!((report.paths[0].round_trip, report.paths[0].mtu), (None, 0), "{report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_leaves_has_other_keys_when_it_comes_back() {
+async fn rejoining_node_gets_new_keys() {
     let world = World::new(1).await;
     let host = &world.hosts[0];
     let secrets = vec![Secret { epoch: 1, secret: [7; 32].into() }];
@@ -78,9 +86,9 @@ async fn a_node_that_leaves_has_other_keys_when_it_comes_back() {
     let before = host.net.set_mesh(&mesh).await.unwrap();
     let restarted = NodeNet::open(host.config.clone()).await.unwrap();
     assert_eq!(restarted.set_mesh(&mesh).await.unwrap(), before);
-    restarted.forget_keys().await.unwrap();
-    let back = NodeNet::open(host.config.clone()).await.unwrap();
-    for net in [restarted, back] {
+    restarted.delete_keys().await.unwrap();
+    let rejoined = NodeNet::open(host.config.clone()).await.unwrap();
+    for net in [restarted, rejoined] {
         assert_ne!(net.set_mesh(&mesh).await.unwrap(), before);
     }
 }

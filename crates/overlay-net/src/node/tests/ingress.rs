@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
 use nix::sys::time::TimeVal;
 
-use super::world::*;
+use super::harness::*;
 use crate::kernel::netns::NetNs;
 use crate::netlink::link::{Links, Selector};
 use crate::table::{IngressPort, NetworkTable, Protocol};
@@ -21,7 +21,7 @@ fn serving(backends: &'static [u8]) -> impl Fn(&mut NetworkTable) {
     }
 }
 
-fn both() -> Vec<IngressPort> {
+fn tcp_and_udp_ports() -> Vec<IngressPort> {
     vec![published(Protocol::Tcp, 8080, 80), published(Protocol::Udp, 5353, 53)]
 }
 
@@ -34,29 +34,29 @@ async fn publish(world: &World, ports: &[IngressPort]) {
 /// A connection from a port that others are open on.
 fn connect_from(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> std::io::Result<TcpStream> {
     let (kind, none) = (SockType::Stream, SockFlag::empty());
-    let made = socket::socket(AddressFamily::Inet, kind, none, None)?;
-    socket::setsockopt(&made, sockopt::ReuseAddr, &true)?;
-    socket::setsockopt(&made, sockopt::SendTimeout, &TimeVal::new(3, 0))?;
+    let fd = socket::socket(AddressFamily::Inet, kind, none, None)?;
+    socket::setsockopt(&fd, sockopt::ReuseAddr, &true)?;
+    socket::setsockopt(&fd, sockopt::SendTimeout, &TimeVal::new(3, 0))?;
     let address = |(ip, port)| SockaddrIn::from(SocketAddrV4::new(ip, port));
-    socket::bind(made.as_raw_fd(), &address(from))?;
-    socket::connect(made.as_raw_fd(), &address(to))?;
-    let stream = TcpStream::from(made);
+    socket::bind(fd.as_raw_fd(), &address(from))?;
+    socket::connect(fd.as_raw_fd(), &address(to))?;
+    let stream = TcpStream::from(fd);
     stream.set_read_timeout(Some(Duration::from_secs(3)))?;
     Ok(stream)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_client_port_through_two_nodes_is_two_connections() {
+async fn same_client_port_via_two_nodes_stays_distinct() {
     let world = World::new(3).await;
     world.apply(9, &[(2, 12)], serving(&[12])).await;
-    publish(&world, &both()).await;
+    publish(&world, &tcp_and_udp_ports()).await;
     let ns = world.container(2, 9, 12, vec![]).await;
     serve_echo(&ns, 80).await;
     serve_udp(&ns, 53, "dns").await;
     let streams = world.client.run(|| {
-        [0, 1, 2].map(|at| {
+        [0, 1, 2].map(|host_index| {
             let from = (Ipv4Addr::UNSPECIFIED, 40_000);
-            let mut stream = connect_from(from, (underlay(at), 8080)).unwrap();
+            let mut stream = connect_from(from, (underlay(host_index), 8080)).unwrap();
             echo(&mut stream).unwrap();
             stream
         })
@@ -64,26 +64,26 @@ async fn one_client_port_through_two_nodes_is_two_connections() {
     for mut stream in streams.await.unwrap() {
         echo(&mut stream).unwrap();
     }
-    let answers = world.client.run(|| {
+    let responses = world.client.run(|| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 40_001)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
-        [0, 1, 2].map(|at| {
-            socket.send_to(b"?", (underlay(at), 5353)).unwrap();
+        [0, 1, 2].map(|host_index| {
+            socket.send_to(b"?", (underlay(host_index), 5353)).unwrap();
             let mut buffer = [0; 64];
             let (length, from) = socket.recv_from(&mut buffer).unwrap();
-            assert_eq!(from, SocketAddr::from((underlay(at), 5353)));
+            assert_eq!(from, SocketAddr::from((underlay(host_index), 5353)));
             String::from_utf8_lossy(&buffer[..length]).into_owned()
         })
     });
-    assert_eq!(answers.await.unwrap(), ["dns 192.0.2.100"; 3]);
+    assert_eq!(responses.await.unwrap(), ["dns 192.0.2.100"; 3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_whose_address_is_also_one_of_the_overlay_is_answered() {
+async fn replies_reach_client_with_overlapping_address() {
     let world = World::new(2).await;
     world.apply(1, &[(1, 12)], |_| {}).await;
     world.apply(9, &[(1, 12)], serving(&[12])).await;
-    publish(&world, &both()).await;
+    publish(&world, &tcp_and_udp_ports()).await;
     let ns = world.container_on(1, &[1, 9], 12, vec![]).await;
     serve_tcp(&ns, 80, "web").await;
     serve_udp(&ns, 53, "dns").await;
@@ -97,28 +97,30 @@ async fn a_client_whose_address_is_also_one_of_the_overlay_is_answered() {
             outside.add_route(client.into(), None, Some("eth0")).await.unwrap();
         }
     }
-    for (client, at) in [(clients[0], 0), (clients[0], 1), (clients[1], 0), (clients[1], 1)] {
-        let asked = world.client.run(move || {
-            let mut answer = String::new();
-            connect_from((client, 0), (underlay(at), 8080))?.read_to_string(&mut answer)?;
-            std::io::Result::Ok(answer)
+    for (client, host_index) in [(clients[0], 0), (clients[0], 1), (clients[1], 0), (clients[1], 1)]
+    {
+        let response = world.client.run(move || {
+            let mut response = String::new();
+            connect_from((client, 0), (underlay(host_index), 8080))?
+                .read_to_string(&mut response)?;
+            std::io::Result::Ok(response)
         });
-        let asked = asked.await.unwrap().unwrap();
-        assert_eq!(asked, format!("web {client}"), "through host {at}");
+        let response = response.await.unwrap().unwrap();
+        assert_eq!(response, format!("web {client}"), "through host {host_index}");
     }
     // A UDP server that leaves the choice of its address to the kernel answers only clients that are in none of its other
     // networks.
-    let answer = world.client.run(move || {
+    let response = world.client.run(move || {
         let socket = UdpSocket::bind((clients[0], 0)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         socket.connect((underlay(0), 5353)).unwrap();
         exchange(&socket)
     });
-    assert_eq!(answer.await.unwrap().unwrap(), format!("dns {}", clients[0]));
+    assert_eq!(response.await.unwrap().unwrap(), format!("dns {}", clients[0]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_local_port_is_answered_only_where_a_container_is() {
+async fn local_port_serves_only_on_nodes_with_backends() {
     let world = World::new(3).await;
     world.apply(9, &[(1, 11), (2, 12)], serving(&[11, 12])).await;
     let local = IngressPort { local: true, ..published(Protocol::Tcp, 8080, 80) };
@@ -127,18 +129,18 @@ async fn a_local_port_is_answered_only_where_a_container_is() {
         let ns = world.container(host, 9, last, vec![]).await;
         serve_tcp(&ns, 80, &format!("{last}")).await;
     }
-    let refused = ask_tcp(&world.client, (underlay(0), 8080)).await.unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::ConnectionRefused, "{refused}");
+    let err = request_tcp(&world.client, (underlay(0), 8080)).await.unwrap_err();
+    assert_eq!(err.kind(), ErrorKind::ConnectionRefused, "{err}");
     for _ in 0..4 {
-        for (at, last) in [(1, 11), (2, 12)] {
-            let answer = ask_tcp(&world.client, (underlay(at), 8080)).await.unwrap();
-            assert_eq!(answer, format!("{last} 192.0.2.100"));
+        for (host_index, last) in [(1, 11), (2, 12)] {
+            let response = request_tcp(&world.client, (underlay(host_index), 8080)).await.unwrap();
+            assert_eq!(response, format!("{last} 192.0.2.100"));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_of_one_address_is_open_there_only_and_two_services_may_share_its_number() {
+async fn services_share_port_on_different_host_addresses() {
     let world = World::new(2).await;
     world
         .apply(9, &[(1, 11), (1, 12)], |table| {
@@ -146,32 +148,32 @@ async fn a_port_of_one_address_is_open_there_only_and_two_services_may_share_its
             table.vips = vec![vip(9, 5, &[11]), vip(9, 6, &[12])];
         })
         .await;
-    let on = |ip, vip| IngressPort {
+    let port_on = |ip, vip| IngressPort {
         host_ip: Some(ip),
         vip: address(9, vip),
         ..published(Protocol::Tcp, 8080, 80)
     };
-    publish(&world, &[on(Ipv4Addr::LOCALHOST, 5), on(underlay(0), 6)]).await;
+    publish(&world, &[port_on(Ipv4Addr::LOCALHOST, 5), port_on(underlay(0), 6)]).await;
     for last in [11, 12] {
         serve_tcp(&world.container(1, 9, last, vec![]).await, 80, &format!("{last}")).await;
     }
     let (first, second) = (&world.hosts[0].ns, &world.hosts[1].ns);
     let loopback = (Ipv4Addr::LOCALHOST, 8080);
-    assert!(ask_tcp(first, loopback).await.unwrap().starts_with("11 "));
-    assert!(ask_tcp(second, loopback).await.unwrap().starts_with("11 "));
-    assert_eq!(ask_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "12 192.0.2.100");
-    let closed = ask_tcp(&world.client, (underlay(1), 8080)).await.unwrap_err();
+    assert!(request_tcp(first, loopback).await.unwrap().starts_with("11 "));
+    assert!(request_tcp(second, loopback).await.unwrap().starts_with("11 "));
+    assert_eq!(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "12 192.0.2.100");
+    let closed = request_tcp(&world.client, (underlay(1), 8080)).await.unwrap_err();
     assert_eq!(closed.kind(), ErrorKind::ConnectionRefused, "{closed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_with_published_ports_reach_out_as_their_other_networks_let_them() {
+async fn ingress_egress_follows_other_networks() {
     let world = World::new(2).await;
     serve_tcp(&world.client, 80, "world").await;
     world.apply(1, &[(1, 11)], |_| {}).await;
     world.apply(2, &[(1, 12)], |table| table.internal = true).await;
     world.apply(9, &[(1, 11), (1, 12)], serving(&[11, 12])).await;
-    publish(&world, &both()).await;
+    publish(&world, &tcp_and_udp_ports()).await;
     let open = world.container_on(1, &[1, 9], 11, vec![]).await;
     let closed = world.container_on(1, &[2, 9], 12, vec![]).await;
     for (ns, tag) in [(&open, "open"), (&closed, "closed")] {
@@ -180,28 +182,28 @@ async fn containers_with_published_ports_reach_out_as_their_other_networks_let_t
     }
     let (mut tcp, mut udp) = (BTreeSet::new(), BTreeSet::new());
     for _ in 0..2 {
-        tcp.insert(ask_tcp(&world.client, (underlay(0), 8080)).await.unwrap());
-        udp.insert(ask_udp(&world.client, (underlay(0), 5353)).await.unwrap());
+        tcp.insert(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap());
+        udp.insert(request_udp(&world.client, (underlay(0), 5353)).await.unwrap());
     }
-    let all = ["closed 192.0.2.100", "open 192.0.2.100"].map(str::to_owned);
-    assert_eq!((tcp, udp), (all.clone().into(), all.into()));
-    assert_eq!(ask_tcp(&open, (underlay(99), 80)).await.unwrap(), "world 192.0.2.2");
-    assert!(ask_tcp(&closed, (underlay(99), 80)).await.is_err());
+    let expected = ["closed 192.0.2.100", "open 192.0.2.100"].map(str::to_owned);
+    assert_eq!((tcp, udp), (expected.clone().into(), expected.into()));
+    assert_eq!(request_tcp(&open, (underlay(99), 80)).await.unwrap(), "world 192.0.2.2");
+    assert!(request_tcp(&closed, (underlay(99), 80)).await.is_err());
     // Containers do not reach each other by the ingress network, but they reach published ports.
-    assert!(ask_tcp(&open, (address(9, 12), 80)).await.is_err());
-    for at in 0..2 {
-        let asked = ask_tcp(&open, (underlay(at), 8080)).await.unwrap();
-        assert!(asked.contains("open") || asked.contains("closed"), "{asked}");
+    assert!(request_tcp(&open, (address(9, 12), 80)).await.is_err());
+    for host_index in 0..2 {
+        let response = request_tcp(&open, (underlay(host_index), 8080)).await.unwrap();
+        assert!(response.contains("open") || response.contains("closed"), "{response}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_of_a_dead_container_go_to_a_living_one() {
+async fn clients_fail_over_from_removed_backend() {
     let world = World::new(3).await;
-    let all = [(1, 11), (2, 12)];
-    world.apply(9, &all, serving(&[11])).await;
-    publish(&world, &both()).await;
-    for (host, last) in all {
+    let endpoints = [(1, 11), (2, 12)];
+    world.apply(9, &endpoints, serving(&[11])).await;
+    publish(&world, &tcp_and_udp_ports()).await;
+    for (host, last) in endpoints {
         let ns = world.container(host, 9, last, vec![]).await;
         serve_echo(&ns, 80).await;
         serve_udp(&ns, 53, &format!("{last}")).await;
@@ -211,34 +213,34 @@ async fn clients_of_a_dead_container_go_to_a_living_one() {
     let to = (underlay(0), 8080);
     let mut stream = world.client.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
     echo(&mut stream).unwrap();
-    world.apply(9, &all, serving(&[12])).await;
+    world.apply(9, &endpoints, serving(&[12])).await;
     assert_eq!(exchange(&socket).unwrap(), "11 192.0.2.100", "draining");
     echo(&mut stream).unwrap();
     world.hosts[1].net.delete_sandbox("c11").await.unwrap();
-    world.apply(9, &all[1..], serving(&[12])).await;
+    world.apply(9, &endpoints[1..], serving(&[12])).await;
     assert_eq!(exchange(&socket).unwrap(), "12 192.0.2.100");
     let reset = echo(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ways_back_that_somebody_deleted_are_repaired_and_those_of_gone_nodes_removed() {
+async fn policy_routes_are_repaired_and_pruned() {
     let world = World::new(2).await;
-    let all = [(1, 12)];
-    world.apply(9, &all, serving(&[12])).await;
-    publish(&world, &both()).await;
+    let endpoints = [(1, 12)];
+    world.apply(9, &endpoints, serving(&[12])).await;
+    publish(&world, &tcp_and_udp_ports()).await;
     serve_tcp(&world.container(1, 9, 12, vec![]).await, 80, "web").await;
     let pin = world.hosts[1].config.run_dir.join("net/network/net9");
     let links = Links::open(&NetNs::open(&pin).unwrap()).await.unwrap();
-    let way = Selector::Mark(200);
-    assert!(links.policy_routes().await.unwrap().contains_key(&way));
-    links.delete_policy_route(way).await.unwrap();
+    let selector = Selector::Mark(200);
+    assert!(links.policy_routes().await.unwrap().contains_key(&selector));
+    links.delete_policy_route(selector).await.unwrap();
     assert!(!world.hosts[1].net.repair().await.is_empty());
-    assert_eq!(ask_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "web 192.0.2.100");
-    let mut alone = world.table(9, 1, &[]);
-    serving(&[12])(&mut alone);
-    alone.peers.clear();
-    world.hosts[1].net.apply(alone.clone()).await.unwrap();
-    assert!(!links.policy_routes().await.unwrap().contains_key(&way));
-    assert_eq!(world.hosts[1].net.apply(alone).await.unwrap().changes, 0);
+    assert_eq!(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "web 192.0.2.100");
+    let mut without_peers = world.table(9, 1, &[]);
+    serving(&[12])(&mut without_peers);
+    without_peers.peers.clear();
+    world.hosts[1].net.apply(without_peers.clone()).await.unwrap();
+    assert!(!links.policy_routes().await.unwrap().contains_key(&selector));
+    assert_eq!(world.hosts[1].net.apply(without_peers).await.unwrap().changes, 0);
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
-use super::world::*;
+use super::harness::*;
 use crate::kernel::netns::NetNs;
 use crate::naming;
 use crate::netlink::link::Links;
@@ -27,7 +27,7 @@ fn with_peer_mtus(hosts: &'static [u32]) -> impl Fn(&mut NetworkTable) {
 }
 
 /// Sends a datagram that may not be fragmented, and waits for it on the other side.
-async fn datagram(from: &NetNs, to: &NetNs, address: Ipv6Addr, size: usize) -> bool {
+async fn send_datagram(from: &NetNs, to: &NetNs, address: Ipv6Addr, size: usize) -> bool {
     let bind = || UdpSocket::bind("[::]:7777").unwrap();
     let receiver = to.run(bind).await.unwrap();
     receiver.set_read_timeout(Some(std::time::Duration::from_millis(500))).unwrap();
@@ -43,7 +43,7 @@ async fn datagram(from: &NetNs, to: &NetNs, address: Ipv6Addr, size: usize) -> b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_use_all_that_jumbo_and_narrow_underlays_carry() {
+async fn container_mtu_matches_jumbo_and_small_underlays() {
     let plain = [
         (&[9000, 9000], 8950),
         (&[1450, 1450], 1400),
@@ -53,34 +53,34 @@ async fn containers_use_all_that_jumbo_and_narrow_underlays_carry() {
     let encrypted = plain.map(|(hosts, expected)| (hosts, true, expected - 60));
     let plain = plain.map(|(hosts, expected)| (hosts, false, expected));
     for (hosts, encrypted, expected) in plain.into_iter().chain(encrypted) {
-        let world = World::of(hosts).await;
+        let world = World::with_mtus(hosts).await;
         world.start_tunnels().await;
         let ipv6 = Ipv6Subnet {
             subnet: "fd00::/64".parse().unwrap(),
             gateway: "fd00::1".parse().unwrap(),
         };
-        let both = |table: &mut NetworkTable| {
+        let configure = |table: &mut NetworkTable| {
             with_peer_mtus(hosts)(table);
             table.ipv6 = Some(ipv6);
             table.encrypted = encrypted;
         };
-        world.apply(1, &[(0, 10), (1, 11)], both).await;
+        world.apply(1, &[(0, 10), (1, 11)], configure).await;
         let a = world.container(0, 1, 10, vec![]).await;
         let b = world.container(1, 1, 11, vec![]).await;
         assert_eq!((mtu(&a, "eth0").await, mtu(&b, "eth0").await), (expected, expected));
         serve_echo(&b, 80).await;
         let to = (address(1, 11), 80).into();
-        a.run(move || megabyte(to)).await.unwrap().unwrap();
+        a.run(move || echo_megabyte(to)).await.unwrap().unwrap();
         // With 48 bytes of headers it has exactly the size of the MTU.
-        let (size, address) = (expected as usize - 48, ipv6.address_of(address(1, 11)));
-        assert!(datagram(&a, &b, address, size).await, "{hosts:?}");
-        assert!(!datagram(&a, &b, address, size + 1).await, "{hosts:?}");
+        let (size, address) = (expected as usize - 48, ipv6.derive_address(address(1, 11)));
+        assert!(send_datagram(&a, &b, address, size).await, "{hosts:?}");
+        assert!(!send_datagram(&a, &b, address, size + 1).await, "{hosts:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_route_that_carries_less_than_its_link_counts() {
-    let world = World::of(&[1500, 1500]).await;
+async fn route_mtu_limits_container_mtu() {
+    let world = World::with_mtus(&[1500, 1500]).await;
     world.hosts[0]
         .ns
         .run(|| {
@@ -96,31 +96,31 @@ async fn a_route_that_carries_less_than_its_link_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_mtu_that_was_asked_for_is_honoured_if_it_fits() {
-    let world = World::of(&[1500, 1450]).await;
-    let asked = |at: usize, mtu: u32| {
-        let mut table = world.table(1, at, &[]);
+async fn requested_mtu_is_used_if_it_fits() {
+    let world = World::with_mtus(&[1500, 1450]).await;
+    let table_with_mtu = |host_index: usize, mtu: u32| {
+        let mut table = world.table(1, host_index, &[]);
         with_peer_mtus(&[1500, 1450])(&mut table);
         table.mtu = Some(mtu);
         table
     };
-    let refused = world.hosts[0].net.apply(asked(0, 1450)).await.unwrap_err().to_string();
+    let err = world.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap_err().to_string();
     assert_eq!(
-        refused,
+        err,
         "network network-1: mtu 1450 does not fit: the underlay to 192.0.2.2 carries 1450 bytes, \
          of which VXLAN takes 50, so 1400 is the most"
     );
     assert!(world.hosts[0].net.list().await.is_empty());
-    assert_eq!(world.hosts[0].net.apply(asked(0, 1200)).await.unwrap().mtu, 1200);
+    assert_eq!(world.hosts[0].net.apply(table_with_mtu(0, 1200)).await.unwrap().mtu, 1200);
     let a = world.container(0, 1, 10, vec![]).await;
     assert_eq!(mtu(&a, "eth0").await, 1200);
     // A network that exists keeps its MTU even if it does not fit.
-    assert_eq!(world.hosts[0].net.apply(asked(0, 1450)).await.unwrap().mtu, 1450);
+    assert_eq!(world.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap().mtu, 1450);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn running_containers_follow_an_underlay_that_changes() {
-    let world = World::of(&[1500, 1500]).await;
+async fn running_containers_follow_underlay_mtu_changes() {
+    let world = World::with_mtus(&[1500, 1500]).await;
     world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
     let a = world.container(0, 1, 10, vec![]).await;
     let b = world.container(1, 1, 11, vec![]).await;
@@ -135,15 +135,15 @@ async fn running_containers_follow_an_underlay_that_changes() {
         world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
         assert_eq!((mtu(&a, "eth0").await, mtu(&b, "eth0").await), (expected, expected));
         echo(&mut stream).unwrap();
-        a.run(move || megabyte(to.into())).await.unwrap().unwrap();
-        let again = world.hosts[0].net.apply(world.table(1, 0, &[(1, 11)])).await.unwrap();
-        assert_eq!(again.changes, 0);
+        a.run(move || echo_megabyte(to.into())).await.unwrap().unwrap();
+        let reapplied = world.hosts[0].net.apply(world.table(1, 0, &[(1, 11)])).await.unwrap();
+        assert_eq!(reapplied.changes, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_fit_the_way_even_if_their_ends_do_not_know_it() {
-    let world = World::of(&[1500, 1500]).await;
+async fn mss_is_clamped_to_route_mtu() {
+    let world = World::with_mtus(&[1500, 1500]).await;
     world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
     let a = world.container(0, 1, 10, vec![]).await;
     let b = world.container(1, 1, 11, vec![]).await;

@@ -51,11 +51,11 @@ pub(super) fn guard(batch: &mut Batch, path: Option<&DataPath>) {
         path.rules(batch);
     }
     batch.chain("forward", Some(FORWARD));
-    let across = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
-    batch.rule("forward", &across.ct_status_not_dnat().drop());
+    let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
+    batch.rule("forward", &between_uplinks.ct_status_not_dnat().drop());
     // The host has routes to containers of its own networks. From other machines, only published ports lead there.
-    let inwards = Rule::new().oifname_prefix(UPLINK_PREFIX).ct_state_new();
-    batch.rule("forward", &inwards.ct_status_not_dnat().drop());
+    let inbound = Rule::new().oifname_prefix(UPLINK_PREFIX).ct_state_new();
+    batch.rule("forward", &inbound.ct_status_not_dnat().drop());
 }
 
 impl DataPath {
@@ -70,13 +70,13 @@ impl DataPath {
 
     fn rules(&self, batch: &mut Batch) {
         // Frames for a network of this node. Other programs' networks may share the port, and are left to them.
-        let arriving = || Rule::new().udp_dport(self.plain_port).daddr_is_not_unicast();
-        let ours = || arriving().load_vni().in_set(PLAIN);
-        batch.rule("guard", &ours().load_saddr().not_in_set(NODES).drop());
+        let incoming = || Rule::new().udp_dport(self.plain_port).daddr_is_not_unicast();
+        let local_vni = || incoming().load_vni().in_set(PLAIN);
+        batch.rule("guard", &local_vni().load_saddr().not_in_set(NODES).drop());
         // Whoever forges the address of a node must send from where that node is.
-        batch.rule("guard", &ours().saddr_has_no_route_back().drop());
+        batch.rule("guard", &local_vni().saddr_has_no_reverse_path().drop());
         // What a container sends leaves its node with that node's address, even if it is for another address of this host.
-        batch.rule("guard", &ours().daddr_is_not(self.address).drop());
+        batch.rule("guard", &local_vni().daddr_is_not(self.address).drop());
         // Frames that this host forwards to a node come from containers, whoever made them, or from virtual machines.
         let forwarded = Rule::new().udp_dport(self.plain_port).load_daddr().in_set(NODES);
         batch.rule("guard", &forwarded.load_saddr().not_in_set(NODES).drop());
@@ -87,7 +87,7 @@ impl DataPath {
         batch.rule("guard", &from_container().load_daddr().in_set(NODES).drop());
         // The kernel makes the frames of networks itself: a program that sends some forges them.
         batch.chain("output-guard", Some(OUTPUT));
-        let forged = Rule::new().udp_dport(self.plain_port).load_daddr().in_set(NODES);
-        batch.rule("output-guard", &forged.sent_by_program().drop());
+        let spoofed = Rule::new().udp_dport(self.plain_port).load_daddr().in_set(NODES);
+        batch.rule("output-guard", &spoofed.sent_by_process().drop());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::{Backends, Frontend, Services};
-use crate::difference::{Difference, differences};
+use crate::map_diff::{Difference, differences};
 
 /// The difference between two states.
 pub(super) struct Delta<'a> {
@@ -24,11 +24,12 @@ impl<'a> Delta<'a> {
     pub fn between(old: &'a Services, new: &'a Services) -> Self {
         let services: Vec<_> = differences(old, new).collect();
         // Only backends of a service that differs can be new or gone. Other services may have the same backend still.
-        let sides = services.iter().flat_map(|(_, before, now)| before.iter().chain(now));
-        let touched: BTreeSet<_> = sides.flat_map(|side| &side.addresses).copied().collect();
+        let sides =
+            services.iter().flat_map(|(_, previous, current)| previous.iter().chain(current));
+        let affected: BTreeSet<_> = sides.flat_map(|side| &side.addresses).copied().collect();
         let backends = |services: &Services| -> BTreeSet<Ipv4Addr> {
-            let all = services.values().flat_map(|backends| &backends.addresses);
-            all.filter(|address| touched.contains(address)).copied().collect()
+            let addresses = services.values().flat_map(|backends| &backends.addresses);
+            addresses.filter(|address| affected.contains(address)).copied().collect()
         };
         let backends = SetDelta::between(&backends(old), &backends(new));
         Self { services, timeouts: SetDelta::between(&timeouts(old), &timeouts(new)), backends }
@@ -36,20 +37,20 @@ impl<'a> Delta<'a> {
 
     /// Frontends that no client may use any more.
     pub fn removed(&self) -> Vec<Frontend> {
-        let removed = self.services.iter().filter(|(_, _, now)| now.is_none());
+        let removed = self.services.iter().filter(|(_, _, current)| current.is_none());
         removed.map(|(frontend, ..)| **frontend).collect()
     }
 
     pub fn added(&self) -> Vec<Frontend> {
-        let added = self.services.iter().filter(|(_, before, _)| before.is_none());
+        let added = self.services.iter().filter(|(_, previous, _)| previous.is_none());
         added.map(|(frontend, ..)| **frontend).collect()
     }
 }
 
 impl<T: Copy + Ord> SetDelta<T> {
     pub fn between(old: &BTreeSet<T>, new: &BTreeSet<T>) -> Self {
-        let only = |here: &BTreeSet<T>, there| here.difference(there).copied().collect();
-        Self { removed: only(old, new), added: only(new, old) }
+        let subtract = |left: &BTreeSet<T>, right| left.difference(right).copied().collect();
+        Self { removed: subtract(old, new), added: subtract(new, old) }
     }
 }
 

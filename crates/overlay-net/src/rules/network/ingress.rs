@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 
 use super::NetworkRules;
 use super::delta::SetDelta;
-use crate::difference::differences;
+use crate::map_diff::differences;
 use crate::naming::UPLINK_PEER;
 use crate::netfilter::batch::{Batch, CT_ZONE, Data, ETHER_ADDR, Element, Hook, IPV4_ADDR};
 use crate::netfilter::rule::Rule;
@@ -57,11 +57,12 @@ pub(super) fn rules(batch: &mut Batch, trunk: &str) {
     let internal = Rule::new().ct_state_new().oifname(UPLINK_PEER).load_saddr().in_set(INTERNAL);
     batch.rule("forward", &internal.reject());
     // Containers are on this network for clients from outside, not to connect to each other.
-    let own = Rule::new().ct_state_new().iifname_is_not(UPLINK_PEER).iifname_is_not(trunk);
-    batch.rule("forward", &own.oifname_is_not(UPLINK_PEER).reject());
+    let from_container =
+        Rule::new().ct_state_new().iifname_is_not(UPLINK_PEER).iifname_is_not(trunk);
+    batch.rule("forward", &from_container.oifname_is_not(UPLINK_PEER).reject());
 }
 
-pub(super) fn change(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) {
+pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) {
     if new.base.ingress.is_none() {
         return;
     }
@@ -70,8 +71,9 @@ pub(super) fn change(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) 
     };
     let changed = || differences(&old.zones, &new.zones);
     let removed: Vec<_> =
-        changed().filter_map(|(mac, before, _)| Some(zone(mac, before?))).collect();
-    let added: Vec<_> = changed().filter_map(|(mac, _, now)| Some(zone(mac, now?))).collect();
+        changed().filter_map(|(mac, previous, _)| Some(zone(mac, previous?))).collect();
+    let added: Vec<_> =
+        changed().filter_map(|(mac, _, current)| Some(zone(mac, current?))).collect();
     batch.delete_elements(ZONES, &removed);
     batch.add_elements(ZONES, &added);
     let element = |address: &Ipv4Addr| (address.octets().to_vec(), Data::None);

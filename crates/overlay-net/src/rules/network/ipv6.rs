@@ -13,7 +13,7 @@ use crate::netfilter::batch::{Batch, Data, DataType, Element, Hook, IPV6_ADDR, V
 use crate::netfilter::rule::Rule;
 use crate::table::{Ipv6Subnet, Policy};
 
-const ADDRESS_ADDRESS: DataType = IPV6_ADDR.then(IPV6_ADDR);
+const ADDRESS_ADDRESS: DataType = IPV6_ADDR.concat(IPV6_ADDR);
 
 /// Before connection tracking.
 const GUARD: Hook =
@@ -30,21 +30,21 @@ pub(super) fn replace(batch: &mut Batch, new: &NetworkRules) {
         clamp_mss(batch);
         batch.chain("guard", Some(GUARD));
         let container = Rule::new().iifname_prefix(VETH_PREFIX);
-        batch.rule("guard", &container.saddr_has_no_route_back().drop());
+        batch.rule("guard", &container.saddr_has_no_reverse_path().drop());
         batch.chain("prerouting", Some(PREROUTING));
         batch.rule("prerouting", &Rule::new().load_daddr6().vmap(VIPS));
         batch.chain("postrouting", Some(POSTROUTING));
         let hairpin = Rule::new().ct_status_dnat().load_saddr6_daddr6().in_set(HAIRPIN);
-        batch.rule("postrouting", &hairpin.snat6_to(subnet.address_of(node_address)));
+        batch.rule("postrouting", &hairpin.snat6_to(subnet.derive_address(node_address)));
     });
 }
 
 /// Adds what turns the services of one state into those of the next.
-pub(super) fn change(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
+pub(super) fn update(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
     batch.ipv6(|batch| {
-        change_services(batch, subnet, delta);
+        update_services(batch, subnet, delta);
         let pair = |address: &Ipv4Addr| -> Element {
-            let octets = subnet.address_of(*address).octets();
+            let octets = subnet.derive_address(*address).octets();
             ([octets, octets].concat(), Data::None)
         };
         let SetDelta { removed, added } = &delta.backends;
@@ -53,21 +53,21 @@ pub(super) fn change(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
     });
 }
 
-fn change_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
+fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
     let (removed, added) = (vips(delta.removed()), vips(delta.added()));
     delta.timeouts.added.iter().for_each(|idle| batch.timeout(&timeout_name(*idle), *idle));
     let element = |(vip, frontend): &(Ipv4Addr, Frontend)| -> Element {
-        (subnet.address_of(*vip).octets().to_vec(), Data::Jump(frontend.chain()))
+        (subnet.derive_address(*vip).octets().to_vec(), Data::Jump(frontend.chain()))
     };
     batch.delete_elements(VIPS, &removed.iter().map(element).collect::<Vec<_>>());
     for (_, frontend) in &removed {
         batch.flush_chain(&frontend.chain());
         batch.delete_chain(&frontend.chain());
     }
-    for (frontend, before, now) in &delta.services {
-        let (Frontend::Vip(_), Some(backends)) = (frontend, now) else { continue };
+    for (frontend, previous, current) in &delta.services {
+        let (Frontend::Vip(_), Some(backends)) = (frontend, current) else { continue };
         let chain = frontend.chain();
-        match before {
+        match previous {
             Some(_) => batch.flush_chain(&chain),
             None => batch.chain(&chain, None),
         }
@@ -98,16 +98,16 @@ fn rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str
     if let Some(idle) = backends.balance.idle {
         batch.rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
     }
-    if let [one] = addresses.as_slice() {
-        return batch.rule(chain, &Rule::new().dnat6_to(subnet.address_of(*one)));
+    if let [backend] = addresses.as_slice() {
+        return batch.rule(chain, &Rule::new().dnat6_to(subnet.derive_address(*backend)));
     }
-    let octets = addresses.iter().map(|address| subnet.address_of(*address).octets().to_vec());
-    let map = batch.numbered_as(IPV6_ADDR, &octets.collect::<Vec<_>>());
-    let chosen = match backends.balance.policy {
-        Policy::RoundRobin => Rule::new().choose_in_turn(addresses.len()),
-        Policy::Random => Rule::new().choose_at_random(addresses.len()),
-        Policy::SourceHash => Rule::new().choose_by_saddr6(addresses.len()),
+    let octets = addresses.iter().map(|address| subnet.derive_address(*address).octets().to_vec());
+    let map = batch.indexed_map_with_type(IPV6_ADDR, &octets.collect::<Vec<_>>());
+    let selected = match backends.balance.policy {
+        Policy::RoundRobin => Rule::new().select_round_robin(addresses.len()),
+        Policy::Random => Rule::new().select_random(addresses.len()),
+        Policy::SourceHash => Rule::new().select_by_saddr6(addresses.len()),
     };
-    batch.rule(chain, &chosen.dnat6_to_chosen(map));
+    batch.rule(chain, &selected.dnat6_to_selected(map));
     batch.rule(chain, &Rule::new().drop());
 }

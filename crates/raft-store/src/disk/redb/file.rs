@@ -15,62 +15,67 @@ use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use swarm_room::{Room, is_full, spend};
+use swarm_disk::{DiskSpace, is_full, with_reserve};
 
 /// The file has so much of the disk at least, or an eighth of a small disk: several times what the log
 /// holds while the disk is full.
-const OWN: u64 = 64 << 20;
-const OWN_PART: u64 = 8;
+const PREALLOCATE_BYTES: u64 = 64 << 20;
+const PREALLOCATE_DIVISOR: u64 = 8;
 /// A write that waits looks again after this time.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A database that is opened may have to be repaired, which writes. It waits so long for room: then whoever supervises the
 /// daemon tries again, and others may stop it meanwhile.
-const OPENING: Duration = Duration::from_secs(30);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long writes wait for room, whether one does so now, and what the disk promises.
 #[derive(Debug, Default)]
-pub(super) struct FullDisk {
+pub(super) struct FullDiskPolicy {
     // How long one write may wait, milliseconds.
-    given: AtomicU64,
+    max_wait_ms: AtomicU64,
     waiting: AtomicBool,
     // The file system allocates nothing ahead.
-    reserves_nothing: AtomicBool,
+    preallocation_failed: AtomicBool,
 }
 
-impl FullDisk {
+impl FullDiskPolicy {
     /// The limits while a database is opened: a write waits for room, but not for ever.
-    pub(super) fn of_opening() -> Self {
-        let given = u64::try_from(OPENING.as_millis()).unwrap_or(u64::MAX);
-        Self { given: given.into(), ..Self::default() }
+    pub(super) fn for_open() -> Self {
+        let max_wait_ms = u64::try_from(OPEN_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
+        Self { max_wait_ms: max_wait_ms.into(), ..Self::default() }
     }
 
-    pub(super) fn give(&self, given: bool) {
-        self.given.store(if given { u64::MAX } else { 0 }, Ordering::Release);
+    pub(super) fn set_wait(&self, enabled: bool) {
+        self.max_wait_ms.store(if enabled { u64::MAX } else { 0 }, Ordering::Release);
     }
 
     pub(super) fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Acquire)
     }
 
-    pub(super) fn reserves_nothing(&self) -> bool {
-        self.reserves_nothing.load(Ordering::Acquire)
+    pub(super) fn preallocation_failed(&self) -> bool {
+        self.preallocation_failed.load(Ordering::Acquire)
     }
 
     /// Does `write` until the disk has had room for it. Without full_disk a full disk is an error.
-    fn wait(&self, path: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-        let begun = Instant::now();
-        let lasts = || begun.elapsed() < Duration::from_millis(self.given.load(Ordering::Acquire));
+    fn retry_write(
+        &self,
+        path: &Path,
+        mut write: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let start = Instant::now();
+        let can_wait =
+            || start.elapsed() < Duration::from_millis(self.max_wait_ms.load(Ordering::Acquire));
         loop {
-            let done = spend(path, &mut write);
-            let waits = done.as_ref().is_err_and(is_full) && lasts();
-            if self.waiting.swap(waits, Ordering::AcqRel) != waits {
-                tracing::warn!(path = %path.display(), waits, "the log waits for room on its disk");
+            let result = with_reserve(path, &mut write);
+            let waiting = result.as_ref().is_err_and(is_full) && can_wait();
+            if self.waiting.swap(waiting, Ordering::AcqRel) != waiting {
+                tracing::warn!(path = %path.display(), waiting, "the log waits for room on its disk");
             }
-            if !waits {
-                return done;
+            if !waiting {
+                return result;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 }
@@ -81,41 +86,41 @@ pub(super) struct PreallocatedFile {
     // A second handle of the same file.
     file: File,
     path: PathBuf,
-    full_disk: Arc<FullDisk>,
+    full_disk: Arc<FullDiskPolicy>,
 }
 
 impl PreallocatedFile {
     /// Opens an existing file, or begins an empty one.
-    pub(super) fn open(path: &Path, full_disk: Arc<FullDisk>) -> Result<Self, DatabaseError> {
+    pub(super) fn open(path: &Path, full_disk: Arc<FullDiskPolicy>) -> Result<Self, DatabaseError> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
         let backend = FileBackend::new(file.try_clone()?)?;
         let opened = Self { backend, file, path: path.to_owned(), full_disk };
-        opened.own(0);
+        opened.preallocate(0);
         Ok(opened)
     }
 
     /// Takes as much of the disk as the file should have: of what is left there half at most, for others must write too, but
     /// for what it had.
-    fn own(&self, had: u64) {
-        let Ok(room) = Room::of(&self.path) else { return };
-        let has = owned(&self.path);
-        let wanted = OWN.min(room.total / OWN_PART);
-        let mut wanted = wanted.min(had.max(has + room.free / 2));
-        while wanted > owned(&self.path) {
-            match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, wanted) {
-                Err(Errno::NOSPC | Errno::DQUOT) => wanted /= 2,
+    fn preallocate(&self, previous: u64) {
+        let Ok(space) = DiskSpace::measure(&self.path) else { return };
+        let allocated = allocated_bytes(&self.path);
+        let target = PREALLOCATE_BYTES.min(space.total / PREALLOCATE_DIVISOR);
+        let mut target = target.min(previous.max(allocated + space.free / 2));
+        while target > allocated_bytes(&self.path) {
+            match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, target) {
+                Err(Errno::NOSPC | Errno::DQUOT) => target /= 2,
                 // Not every file system can do it, and some say so only by doing nothing.
                 _ => break,
             }
         }
-        let lacks = wanted > owned(&self.path);
-        self.full_disk.reserves_nothing.store(lacks, Ordering::Release);
+        let failed = target > allocated_bytes(&self.path);
+        self.full_disk.preallocation_failed.store(failed, Ordering::Release);
     }
 }
 
 /// Bytes of the disk that are the file's.
-pub(super) fn owned(path: &Path) -> u64 {
+pub(super) fn allocated_bytes(path: &Path) -> u64 {
     path.metadata().map_or(0, |file| file.blocks().saturating_mul(512))
 }
 
@@ -133,10 +138,10 @@ impl StorageBackend for PreallocatedFile {
         if self.backend.len()? == len {
             return Ok(());
         }
-        let had = owned(&self.path);
-        self.full_disk.wait(&self.path, || self.backend.set_len(len))?;
+        let previous = allocated_bytes(&self.path);
+        self.full_disk.retry_write(&self.path, || self.backend.set_len(len))?;
         // What was behind the end is given back with a cut.
-        self.own(had);
+        self.preallocate(previous);
         Ok(())
     }
 
@@ -145,7 +150,7 @@ impl StorageBackend for PreallocatedFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.full_disk.wait(&self.path, || self.backend.write(offset, data))
+        self.full_disk.retry_write(&self.path, || self.backend.write(offset, data))
     }
 
     fn close(&self) -> io::Result<()> {
@@ -186,17 +191,17 @@ mod tests {
     use super::*;
 
     /// What becomes of a write that finds room at the third try.
-    fn write(full_disk: &FullDisk) -> io::Result<()> {
-        let mut tries = 0;
-        full_disk.wait(Path::new("/none"), || {
-            tries += 1;
-            if tries < 3 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    fn write(full_disk: &FullDiskPolicy) -> io::Result<()> {
+        let mut attempts = 0;
+        full_disk.retry_write(Path::new("/none"), || {
+            attempts += 1;
+            if attempts < 3 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         })
     }
 
     #[test]
-    fn a_repair_while_the_database_is_opened_waits_for_room() {
-        write(&FullDisk::of_opening()).unwrap();
-        assert!(write(&FullDisk::default()).is_err());
+    fn write_during_open_waits_for_disk_space() {
+        write(&FullDiskPolicy::for_open()).unwrap();
+        assert!(write(&FullDiskPolicy::default()).is_err());
     }
 }

@@ -10,29 +10,29 @@ use rand::rngs::StdRng;
 use redb::StorageBackend;
 
 /// Size of a sector, bytes: a disk writes it as a whole or not at all.
-const SECTOR: usize = 512;
+const SECTOR_SIZE: usize = 512;
 /// A database that asks for more has gone wrong.
-const LARGEST: usize = 1 << 28;
+const MAX_FILE_SIZE: usize = 1 << 28;
 
 #[derive(Debug, Clone)]
 pub(crate) struct VolatileFile(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
-    now: Vec<u8>,
-    settled: Vec<u8>,
-    since: Vec<Step>,
-    dead: bool,
+    current: Vec<u8>,
+    durable: Vec<u8>,
+    pending: Vec<Operation>,
+    powered_off: bool,
 }
 
 #[derive(Debug)]
-enum Step {
+enum Operation {
     Write(usize, Vec<u8>),
-    Length(usize),
+    SetLen(usize),
     Sync,
 }
 
-fn put(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
+fn write_at(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
     let end = offset + data.len();
     if image.len() < end {
         image.resize(end, 0);
@@ -40,35 +40,40 @@ fn put(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
     image[offset..end].copy_from_slice(data);
 }
 
-impl Step {
-    fn take_place(&self, image: &mut Vec<u8>) {
+impl Operation {
+    fn apply(&self, image: &mut Vec<u8>) {
         match self {
-            Self::Write(offset, data) => put(image, *offset, data),
-            Self::Length(length) => image.resize(*length, 0),
+            Self::Write(offset, data) => write_at(image, *offset, data),
+            Self::SetLen(length) => image.resize(*length, 0),
             Self::Sync => {}
         }
     }
 
     /// Some of it, all of it, or nothing.
-    fn may_take_place(&self, image: &mut Vec<u8>, random: &mut StdRng) {
-        match (random.random_range(0..3), self) {
+    fn apply_randomly(&self, image: &mut Vec<u8>, rng: &mut StdRng) {
+        match (rng.random_range(0..3), self) {
             (0, _) => {}
             (1, Self::Write(offset, data)) => {
-                for (n, sector) in data.chunks(SECTOR).enumerate() {
-                    if random.random() {
-                        put(image, offset + n * SECTOR, sector);
+                for (n, sector) in data.chunks(SECTOR_SIZE).enumerate() {
+                    if rng.random() {
+                        write_at(image, offset + n * SECTOR_SIZE, sector);
                     }
                 }
             }
-            _ => self.take_place(image),
+            _ => self.apply(image),
         }
     }
 }
 
 impl VolatileFile {
     /// A file of this content, all of it on disk.
-    pub(crate) fn holding(image: Vec<u8>) -> Self {
-        let state = State { now: image.clone(), settled: image, since: Vec::new(), dead: false };
+    pub(crate) fn from_image(image: Vec<u8>) -> Self {
+        let state = State {
+            current: image.clone(),
+            durable: image,
+            pending: Vec::new(),
+            powered_off: false,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -77,81 +82,85 @@ impl VolatileFile {
     }
 
     /// Everything up to the last sync is there to stay.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn persist(&self) {
         let mut state = self.state();
-        let State { settled, since, .. } = &mut *state;
-        let done = synced(since, since.len());
-        since.drain(..done).for_each(|step| step.take_place(settled));
+        let State { durable, pending, .. } = &mut *state;
+        let count = count_synced(pending, pending.len());
+        pending.drain(..count).for_each(|op| op.apply(durable));
     }
 
     /// Fails whatever is tried from now on.
-    pub(crate) fn kill(&self) {
-        self.state().dead = true;
+    pub(crate) fn power_off(&self) {
+        self.state().powered_off = true;
     }
 
     /// What may be found if the power failed at a random moment since the last settling.
-    pub(crate) fn remains(&self, random: &mut StdRng) -> Vec<u8> {
+    pub(crate) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.state();
-        let mut image = state.settled.clone();
-        let cut = random.random_range(0..=state.since.len());
-        let certain = synced(&state.since, cut);
-        state.since[..certain].iter().for_each(|step| step.take_place(&mut image));
-        for step in &state.since[certain..cut] {
-            step.may_take_place(&mut image, random);
+        let mut image = state.durable.clone();
+        let cut = rng.random_range(0..=state.pending.len());
+        let synced_count = count_synced(&state.pending, cut);
+        state.pending[..synced_count].iter().for_each(|op| op.apply(&mut image));
+        for op in &state.pending[synced_count..cut] {
+            op.apply_randomly(&mut image, rng);
         }
         image
     }
 
-    fn act<T>(&self, act: impl FnOnce(&mut State) -> T) -> io::Result<T> {
+    fn with_state<T>(&self, with_state: impl FnOnce(&mut State) -> T) -> io::Result<T> {
         let mut state = self.state();
-        if state.dead { Err(io::Error::other("the power has failed")) } else { Ok(act(&mut state)) }
+        if state.powered_off {
+            Err(io::Error::other("the power has failed"))
+        } else {
+            Ok(with_state(&mut state))
+        }
     }
 }
 
 /// How many of the first `upto` steps a sync covers.
-fn synced(steps: &[Step], upto: usize) -> usize {
-    let last = steps[..upto].iter().rposition(|step| matches!(step, Step::Sync));
-    last.map_or(0, |at| at + 1)
+fn count_synced(ops: &[Operation], end: usize) -> usize {
+    let last = ops[..end].iter().rposition(|op| matches!(op, Operation::Sync));
+    last.map_or(0, |index| index + 1)
 }
 
-fn size(value: u64) -> io::Result<usize> {
+fn checked_size(value: u64) -> io::Result<usize> {
     let size = usize::try_from(value).map_err(io::Error::other)?;
-    if size > LARGEST { Err(io::Error::other("the disk is full")) } else { Ok(size) }
+    if size > MAX_FILE_SIZE { Err(io::Error::other("the disk is full")) } else { Ok(size) }
 }
 
 impl StorageBackend for VolatileFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.state().now.len() as u64)
+        Ok(self.state().current.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let from = size(offset)?;
-        self.act(|state| {
+        let from = checked_size(offset)?;
+        self.with_state(|state| {
             let end = from.checked_add(out.len());
-            let found = end.and_then(|end| state.now.get(from..end));
-            let found = found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
-            out.copy_from_slice(found);
+            let data = end.and_then(|end| state.current.get(from..end));
+            let data = data.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+            out.copy_from_slice(data);
             Ok(())
         })?
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let length = size(len)?;
-        self.act(|state| {
-            state.now.resize(length, 0);
-            state.since.push(Step::Length(length));
+        let length = checked_size(len)?;
+        self.with_state(|state| {
+            state.current.resize(length, 0);
+            state.pending.push(Operation::SetLen(length));
         })
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.act(|state| state.since.push(Step::Sync))
+        self.with_state(|state| state.pending.push(Operation::Sync))
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let offset = size(offset)?;
-        self.act(|state| {
-            put(&mut state.now, offset, data);
-            state.since.push(Step::Write(offset, data.to_vec()));
+        let offset = checked_size(offset)?;
+        self.with_state(|state| {
+            write_at(&mut state.current, offset, data);
+            state.pending.push(Operation::Write(offset, data.to_vec()));
         })
     }
 }

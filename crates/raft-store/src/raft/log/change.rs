@@ -6,7 +6,7 @@ use crate::disk::database::Write;
 use crate::disk::seal::Sealer;
 
 pub(super) enum Change {
-    Set { name: &'static str, plain: Vec<u8> },
+    Set { name: &'static str, plaintext: Vec<u8> },
     TruncateFrom(u64),
     PurgeTo(u64),
 }
@@ -14,8 +14,8 @@ pub(super) enum Change {
 impl Change {
     pub(super) fn seal(self, sealer: &Sealer) -> io::Result<Write> {
         Ok(match self {
-            Change::Set { name, plain } => {
-                Write::Set { name, record: sealer.seal(name.as_bytes(), &plain)? }
+            Change::Set { name, plaintext } => {
+                Write::Set { name, record: sealer.seal(name.as_bytes(), &plaintext)? }
             }
             Change::TruncateFrom(index) => Write::TruncateFrom(index),
             Change::PurgeTo(index) => Write::PurgeTo(index),

@@ -8,7 +8,7 @@ use super::Log;
 use crate::raft::{Entry, LogId, Vote};
 
 /// Positions in a log, and the vote beside it.
-pub(crate) struct Marks {
+pub(crate) struct LogPositions {
     pub(crate) vote: Option<Vote>,
     pub(crate) last: Option<LogId>,
     pub(crate) purged: Option<LogId>,
@@ -16,10 +16,10 @@ pub(crate) struct Marks {
 }
 
 impl Log {
-    pub(crate) fn marks(&self) -> Marks {
+    pub(crate) fn positions(&self) -> LogPositions {
         let tail = self.0.tail();
         let (vote, last) = (tail.vote, tail.last);
-        Marks { vote, last, purged: tail.purged, committed: tail.committed }
+        LogPositions { vote, last, purged: tail.purged, committed: tail.committed }
     }
 
     /// Where each cached entry from this index on lies, and a number that tells it from others.

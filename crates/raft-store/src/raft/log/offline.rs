@@ -2,15 +2,17 @@
 
 use std::io;
 
-use super::{COMMITTED, IDENTITY, PURGED, SCAN_BYTES, VOTE, damaged, entry_of, named};
+use super::{
+    COMMITTED, IDENTITY, PURGED, SCAN_BYTES, VOTE, corruption_error, decode_entry, read_named,
+};
 use crate::disk::database::{LogBackend, Write};
-use crate::disk::seal::{Damage, Sealer};
+use crate::disk::seal::{RecordError, Sealer};
 use crate::raft::wire::{Identity, Position, VoteRecord};
 use crate::raft::{Entry, Vote};
 use prost::Message;
 
 /// The named records of a log.
-pub(crate) struct Marks {
+pub(crate) struct LogMetadata {
     pub(crate) identity: Option<Identity>,
     pub(crate) term: u64,
     /// Index of the last entry known to be committed; what was committed last may not be noted yet.
@@ -19,12 +21,13 @@ pub(crate) struct Marks {
 }
 
 /// Reads the marks. Blocking.
-pub(crate) fn marks(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Marks> {
-    let index =
-        |name| Ok::<_, io::Error>(named::<Position>(backend, sealer, name)?.map_or(0, |p| p.index));
-    Ok(Marks {
-        identity: named(backend, sealer, IDENTITY)?,
-        term: named::<VoteRecord>(backend, sealer, VOTE)?.map_or(0, |b| b.term),
+pub(crate) fn read_metadata(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<LogMetadata> {
+    let index = |name| {
+        Ok::<_, io::Error>(read_named::<Position>(backend, sealer, name)?.map_or(0, |p| p.index))
+    };
+    Ok(LogMetadata {
+        identity: read_named(backend, sealer, IDENTITY)?,
+        term: read_named::<VoteRecord>(backend, sealer, VOTE)?.map_or(0, |b| b.term),
         committed: index(COMMITTED)?,
         purged: index(PURGED)?,
     })
@@ -35,7 +38,7 @@ pub(crate) fn scan(
     backend: &dyn LogBackend,
     sealer: &Sealer,
     from: u64,
-    mut take: impl FnMut(Entry) -> io::Result<()>,
+    mut visit: impl FnMut(Entry) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut next = from;
     loop {
@@ -45,24 +48,24 @@ pub(crate) fn scan(
         }
         for (index, record) in records {
             if index != next {
-                let what = format!("log entries before {index} are missing");
-                return Err(damaged(backend.path(), &what, Damage::Content));
+                let reason = format!("log entries before {index} are missing");
+                return Err(corruption_error(backend.path(), &reason, RecordError::Malformed));
             }
-            take(entry_of(backend.path(), sealer, index, &record)?)?;
+            visit(decode_entry(backend.path(), sealer, index, &record)?)?;
             next = index + 1;
         }
     }
 }
 
 /// Begins an empty log: whose it is, and the vote that keeps it from going back to an earlier term.
-pub(crate) fn begin(
+pub(crate) fn initialize(
     backend: &dyn LogBackend,
     sealer: &Sealer,
     identity: &Identity,
     vote: &Vote,
 ) -> io::Result<()> {
-    let set = |name: &'static str, plain: Vec<u8>| {
-        Ok::<_, io::Error>(Write::Set { name, record: sealer.seal(name.as_bytes(), &plain)? })
+    let set = |name: &'static str, plaintext: Vec<u8>| {
+        Ok::<_, io::Error>(Write::Set { name, record: sealer.seal(name.as_bytes(), &plaintext)? })
     };
     backend.commit(vec![
         set(IDENTITY, identity.encode_to_vec())?,

@@ -11,14 +11,14 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
 use super::change::Change;
-use super::{COMMITTED, Shared, place};
+use super::{COMMITTED, Shared, entry_context};
 use crate::disk::database::{LogBackend, Write};
 use crate::disk::platform::Platform;
 use crate::raft::wire::{EntryRecord, Position};
 use crate::raft::{Entry, Types};
 
 /// Jobs in one batch: bounds how long the first of them waits for the fsync.
-const BATCH_JOBS: usize = 1024;
+const MAX_BATCH_JOBS: usize = 1024;
 
 /// Work for the writer, done in order.
 pub(super) enum Job {
@@ -31,17 +31,17 @@ pub(super) enum Job {
 }
 
 /// The callers that are told when a batch is on disk.
-enum Waiting {
+enum Waiter {
     Append(IOFlushed<Types>),
     Change(oneshot::Sender<io::Result<()>>),
 }
 
-impl Waiting {
-    fn tell(self, result: io::Result<()>) {
+impl Waiter {
+    fn notify(self, result: io::Result<()>) {
         match self {
-            Waiting::Append(callback) => callback.io_completed(result),
+            Waiter::Append(callback) => callback.io_completed(result),
             // The caller may have gone away.
-            Waiting::Change(done) => drop(done.send(result)),
+            Waiter::Change(done) => drop(done.send(result)),
         }
     }
 }
@@ -59,8 +59,8 @@ impl Drop for Writer {
         // The database panics at some kinds of damage. Whoever waits for the writer then waits in
         // vain.
         if std::thread::panicking() {
-            let text = format!("{}: its writer has died", self.backend.path().display());
-            self.fail(&io::Error::other(text));
+            let message = format!("{}: its writer has died", self.backend.path().display());
+            self.fail(&io::Error::other(message));
         }
     }
 }
@@ -68,27 +68,27 @@ impl Drop for Writer {
 #[derive(Default)]
 struct Batch {
     writes: Vec<Write>,
-    waiting: Vec<Waiting>,
+    waiters: Vec<Waiter>,
     last: Option<u64>,
     /// What comes after this batch, and ends it.
-    then: Option<Then>,
+    next_action: Option<NextAction>,
     /// Why it is not whole.
-    unsealed: Option<io::Error>,
+    seal_error: Option<io::Error>,
 }
 
 impl Batch {
     /// Bytes of its records.
     #[cfg(feature = "simulation")]
     fn bytes(&self) -> usize {
-        let weight = |write: &Write| match write {
+        let size = |write: &Write| match write {
             Write::Put { record, .. } | Write::Set { record, .. } => record.len(),
             Write::TruncateFrom(_) | Write::PurgeTo(_) => 0,
         };
-        self.writes.iter().map(weight).sum()
+        self.writes.iter().map(size).sum()
     }
 }
 
-enum Then {
+enum NextAction {
     Reseal(u64, oneshot::Sender<io::Result<Option<u64>>>),
     Stop(oneshot::Sender<()>),
 }
@@ -108,7 +108,7 @@ impl Writer {
             }
             #[cfg(feature = "simulation")]
             Platform::Simulated(disk, _) => {
-                drop(tokio::spawn(writer.run_on(disk.clone(), queue)));
+                drop(tokio::spawn(writer.run_simulated(disk.clone(), queue)));
             }
         }
         Ok(())
@@ -117,13 +117,13 @@ impl Writer {
     fn run(mut self, mut queue: UnboundedReceiver<Job>) {
         // The queue ends when the last copy of the log is dropped.
         while let Some(first) = queue.blocking_recv() {
-            let mut batch = self.gather(first, &mut queue);
+            let mut batch = self.collect_batch(first, &mut queue);
             let result = self.write(&mut batch);
             match self.finish(batch, &result) {
                 None => {}
                 // The caller may have gone away.
-                Some(Then::Reseal(from, done)) => drop(done.send(self.reseal(from))),
-                Some(Then::Stop(done)) => {
+                Some(NextAction::Reseal(from, done)) => drop(done.send(self.reseal(from))),
+                Some(NextAction::Stop(done)) => {
                     drop(self);
                     // The caller may have stopped waiting.
                     let _ = done.send(());
@@ -134,21 +134,21 @@ impl Writer {
     }
 
     #[cfg(feature = "simulation")]
-    async fn run_on(
+    async fn run_simulated(
         mut self,
         disk: crate::disk::simulated::Disk,
         mut queue: UnboundedReceiver<Job>,
     ) {
         while let Some(first) = queue.recv().await {
-            disk.seek().await;
-            let mut batch = self.gather(first, &mut queue);
-            let found = disk.find_room(batch.bytes()).await;
-            let written = found.and_then(|()| self.write(&mut batch));
-            let settled = disk.settle().await;
-            match self.finish(batch, &written.and(settled)) {
+            disk.yield_now().await;
+            let mut batch = self.collect_batch(first, &mut queue);
+            let allocated = disk.wait_for_space(batch.bytes()).await;
+            let written = allocated.and_then(|()| self.write(&mut batch));
+            let persisted = disk.persist().await;
+            match self.finish(batch, &written.and(persisted)) {
                 None => {}
-                Some(Then::Reseal(from, done)) => drop(done.send(self.reseal(from))),
-                Some(Then::Stop(done)) => {
+                Some(NextAction::Reseal(from, done)) => drop(done.send(self.reseal(from))),
+                Some(NextAction::Stop(done)) => {
                     drop(self);
                     let _ = done.send(());
                     return;
@@ -158,38 +158,39 @@ impl Writer {
     }
 
     /// All that waits, as one batch.
-    fn gather(&self, first: Job, queue: &mut UnboundedReceiver<Job>) -> Batch {
+    fn collect_batch(&self, first: Job, queue: &mut UnboundedReceiver<Job>) -> Batch {
         let mut batch = Batch::default();
         let mut sealed = self.add(&mut batch, first);
-        while sealed.is_ok() && batch.then.is_none() && batch.waiting.len() < BATCH_JOBS {
+        while sealed.is_ok() && batch.next_action.is_none() && batch.waiters.len() < MAX_BATCH_JOBS
+        {
             match queue.try_recv() {
                 Ok(job) => sealed = self.add(&mut batch, job),
                 Err(_) => break,
             }
         }
-        batch.unsealed = sealed.err();
+        batch.seal_error = sealed.err();
         batch
     }
 
     fn add(&self, batch: &mut Batch, job: Job) -> io::Result<()> {
         let shared = self.shared.upgrade();
         match job {
-            Job::Stop(done) => batch.then = Some(Then::Stop(done)),
-            Job::Reseal(from, done) => batch.then = Some(Then::Reseal(from, done)),
+            Job::Stop(done) => batch.next_action = Some(NextAction::Stop(done)),
+            Job::Reseal(from, done) => batch.next_action = Some(NextAction::Reseal(from, done)),
             Job::Append(entries, callback) => {
-                batch.waiting.push(Waiting::Append(callback));
-                let Some(shared) = shared else { return Err(super::stopped()) };
+                batch.waiters.push(Waiter::Append(callback));
+                let Some(shared) = shared else { return Err(super::closed_error()) };
                 for entry in &entries {
                     let index = entry.log_id.index;
-                    let plain = EntryRecord::from(entry).encode_to_vec();
-                    let record = shared.sealer.seal(&place(index), &plain)?;
+                    let plaintext = EntryRecord::from(entry).encode_to_vec();
+                    let record = shared.sealer.seal(&entry_context(index), &plaintext)?;
                     batch.writes.push(Write::Put { index, record });
                     batch.last = Some(index);
                 }
             }
             Job::Change(changes, done) => {
-                batch.waiting.push(Waiting::Change(done));
-                let Some(shared) = shared else { return Err(super::stopped()) };
+                batch.waiters.push(Waiter::Change(done));
+                let Some(shared) = shared else { return Err(super::closed_error()) };
                 for change in changes {
                     batch.writes.push(change.seal(&shared.sealer)?);
                 }
@@ -199,10 +200,10 @@ impl Writer {
     }
 
     fn write(&self, batch: &mut Batch) -> io::Result<()> {
-        if let Some((kind, text)) = &self.failed {
-            return Err(io::Error::new(*kind, text.clone()));
+        if let Some((kind, message)) = &self.failed {
+            return Err(io::Error::new(*kind, message.clone()));
         }
-        if let Some(error) = batch.unsealed.take() {
+        if let Some(error) = batch.seal_error.take() {
             return Err(error);
         }
         self.add_committed(batch)?;
@@ -214,27 +215,27 @@ impl Writer {
     }
 
     /// Tells everybody; what comes next.
-    fn finish(&mut self, batch: Batch, result: &io::Result<()>) -> Option<Then> {
+    fn finish(&mut self, batch: Batch, result: &io::Result<()>) -> Option<NextAction> {
         match result {
             Ok(()) => self.mark_durable(batch.last),
             Err(error) => self.fail(error),
         }
-        for waiting in batch.waiting {
+        for waiter in batch.waiters {
             let copy = |e: &io::Error| io::Error::new(e.kind(), e.to_string());
-            waiting.tell(result.as_ref().copied().map_err(copy));
+            waiter.notify(result.as_ref().copied().map_err(copy));
         }
-        batch.then
+        batch.next_action
     }
 
     fn add_committed(&self, batch: &mut Batch) -> io::Result<()> {
         let Some(shared) = self.shared.upgrade() else { return Ok(()) };
         let committed = {
             let mut tail = shared.tail();
-            std::mem::take(&mut tail.committed_is_news).then_some(tail.committed).flatten()
+            std::mem::take(&mut tail.committed_dirty).then_some(tail.committed).flatten()
         };
         if let Some(committed) = committed {
-            let plain = Position::from(&committed).encode_to_vec();
-            batch.writes.push(Change::Set { name: COMMITTED, plain }.seal(&shared.sealer)?);
+            let plaintext = Position::from(&committed).encode_to_vec();
+            batch.writes.push(Change::Set { name: COMMITTED, plaintext }.seal(&shared.sealer)?);
         }
         Ok(())
     }
@@ -248,11 +249,11 @@ impl Writer {
     }
 
     fn reseal(&mut self, from: u64) -> io::Result<Option<u64>> {
-        if let Some((kind, text)) = &self.failed {
-            return Err(io::Error::new(*kind, text.clone()));
+        if let Some((kind, message)) = &self.failed {
+            return Err(io::Error::new(*kind, message.clone()));
         }
-        let Some(shared) = self.shared.upgrade() else { return Err(super::stopped()) };
-        let (writes, next) = super::outdated(&*self.backend, &shared.sealer, from)?;
+        let Some(shared) = self.shared.upgrade() else { return Err(super::closed_error()) };
+        let (writes, next) = super::reseal_batch(&*self.backend, &shared.sealer, from)?;
         let written = if writes.is_empty() { Ok(()) } else { self.backend.commit(writes) };
         written.inspect_err(|error| self.fail(error))?;
         Ok(next)

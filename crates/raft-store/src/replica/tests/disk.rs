@@ -7,46 +7,46 @@ use super::*;
 use crate::raft::Types;
 
 /// Makes stores for the library's conformance suite.
-struct Stores(Backend);
+struct TestStoreBuilder(Backend);
 
-impl StoreBuilder<Types, Log, StateMachine, TempDir> for Stores {
+impl StoreBuilder<Types, Log, StateMachine, TempDir> for TestStoreBuilder {
     async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path(), 1);
         config.backend = self.0;
-        let outlets = (Publisher::new(), PrecomputedCell::default());
-        let opened = open_files(config, watch::Sender::new(None), outlets).await.unwrap();
+        let sinks = (Publisher::new(), PrecomputedCell::default());
+        let opened = open_storage(config, watch::Sender::new(None), sinks).await.unwrap();
         Ok((dir, opened.log, opened.machine))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_conforms_to_the_consensus_library() {
-    Suite::test_all(Stores(Backend::Redb)).await.unwrap();
+async fn passes_openraft_storage_suite() {
+    Suite::test_all(TestStoreBuilder(Backend::Redb)).await.unwrap();
 }
 
 #[cfg(feature = "sled")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_over_sled_conforms_to_the_consensus_library() {
-    Suite::test_all(Stores(Backend::Sled)).await.unwrap();
+async fn passes_openraft_storage_suite_over_sled() {
+    Suite::test_all(TestStoreBuilder(Backend::Sled)).await.unwrap();
 }
 
-async fn filled(bench: &Bench) {
-    let group = bench.group(1).await;
+async fn populate(cluster: &TestCluster) {
+    let group = cluster.group(1).await;
     for n in 0..60 {
-        write(&group[0], &format!("s{n}")).await.unwrap();
+        write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
-    let built = async || group[0].consensus().unwrap().metrics().purged.is_some();
-    until("a snapshot is made", built).await;
-    bench.stop(&group[0]).await;
+    let is_purged = async || group[0].consensus().unwrap().metrics().purged.is_some();
+    wait_until("a snapshot is made", is_purged).await;
+    cluster.stop(&group[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_secret_lies_on_disk_in_the_clear() {
-    let bench = Bench::with_snapshots_every(50);
-    filled(&bench).await;
+async fn secrets_are_encrypted_on_disk() {
+    let cluster = TestCluster::with_snapshots_every(50);
+    populate(&cluster).await;
     let mut files = 0;
-    for file in std::fs::read_dir(bench.dir.path().join("m1")).unwrap() {
+    for file in std::fs::read_dir(cluster.dir.path().join("m1")).unwrap() {
         let bytes = std::fs::read(file.unwrap().path()).unwrap();
         assert!(!bytes.windows(13).any(|w| w == b"correct horse"));
         files += 1;
@@ -55,57 +55,60 @@ async fn no_secret_lies_on_disk_in_the_clear() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_data_key_opens_nothing() {
-    let bench = Bench::with_snapshots_every(50);
-    filled(&bench).await;
-    let mut wrong = config(bench.dir.path(), 1);
-    wrong.data_keys = [1; 32].into();
-    let link = Arc::new(Link { hub: Arc::clone(&bench.hub), from: 1 });
-    let error = Replica::open(wrong, link).await.err().unwrap();
+async fn open_fails_with_wrong_data_key() {
+    let cluster = TestCluster::with_snapshots_every(50);
+    populate(&cluster).await;
+    let mut wrong_config = config(cluster.dir.path(), 1);
+    wrong_config.data_keys = [1; 32].into();
+    let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
+    let error = Replica::open(wrong_config, transport).await.err().unwrap();
     assert!(error.to_string().contains("does not open with this data key"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_byte_is_found_and_the_file_named_or_it_does_no_harm() {
-    let bench = Bench::with_snapshots_every(50);
-    filled(&bench).await;
-    let dir = bench.dir.path().join("m1");
-    let (mut found, mut harmless) = (0, 0);
+async fn corrupted_byte_is_detected_or_harmless() {
+    let cluster = TestCluster::with_snapshots_every(50);
+    populate(&cluster).await;
+    let dir = cluster.dir.path().join("m1");
+    let (mut detected, mut harmless) = (0, 0);
     for name in ["snapshot", "raft.redb"] {
         let path = dir.join(name);
-        let sound = std::fs::read(&path).unwrap();
-        for position in (0..sound.len()).step_by(sound.len() / 40) {
-            let mut damaged = sound.clone();
-            damaged[position] ^= 0x10;
-            std::fs::write(&path, &damaged).unwrap();
-            let link = Arc::new(Link { hub: Arc::clone(&bench.hub), from: 1 });
-            match Replica::open(config(bench.dir.path(), 1), link).await {
+        let original = std::fs::read(&path).unwrap();
+        for position in (0..original.len()).step_by(original.len() / 40) {
+            let mut corrupted = original.clone();
+            corrupted[position] ^= 0x10;
+            std::fs::write(&path, &corrupted).unwrap();
+            let transport =
+                Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
+            match Replica::open(config(cluster.dir.path(), 1), transport).await {
                 Err(error) => {
                     assert!(error.to_string().contains(name), "{position}: {error}");
-                    found += 1;
+                    detected += 1;
                 }
                 Ok(replica) => {
                     assert_eq!(name, "raft.redb", "a snapshot has no byte that does not matter");
-                    until("all there", async || replica.store().view().count::<Secret>() == 60)
-                        .await;
+                    wait_until("all there", async || {
+                        replica.store().view().count::<Secret>() == 60
+                    })
+                    .await;
                     harmless += 1;
                     replica.shutdown().await;
                 }
             }
         }
-        std::fs::write(&path, &sound).unwrap();
+        std::fs::write(&path, &original).unwrap();
     }
-    assert!(found > 40, "{found} found, {harmless} harmless");
+    assert!(detected > 40, "{detected} found, {harmless} harmless");
 }
 
 /// Bytes of all files of the first replica.
-fn used(bench: &Bench) -> u64 {
-    let files = std::fs::read_dir(bench.dir.path().join("m1")).unwrap();
+fn disk_usage(cluster: &TestCluster) -> u64 {
+    let files = std::fs::read_dir(cluster.dir.path().join("m1")).unwrap();
     files.map(|file| file.unwrap().metadata().map_or(0, |m| m.len())).sum()
 }
 
-async fn overwrite(replica: &Replica, size: usize, times: u8) {
-    for n in 0..times {
+async fn overwrite(replica: &Replica, size: usize, count: u8) {
+    for n in 0..count {
         let put = |tx: &mut crate::Transaction| {
             let mut object = secret("large");
             object.spec.as_mut().unwrap().data = vec![n; size];
@@ -119,96 +122,98 @@ async fn overwrite(replica: &Replica, size: usize, times: u8) {
 }
 
 /// Rounds of updates, and the most that was used after any of them.
-async fn endless(bench: &Bench, replica: &Replica, size: usize) -> u64 {
-    let mut most = 0;
+async fn peak_usage(cluster: &TestCluster, replica: &Replica, size: usize) -> u64 {
+    let mut peak = 0;
     for _ in 0..5 {
         overwrite(replica, size, 100).await;
-        most = most.max(used(bench));
+        peak = peak.max(disk_usage(cluster));
     }
-    most
+    peak
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn endless_updates_take_no_more_room_than_some_do() {
-    let bench = Bench::with_snapshots_every(50);
-    let group = bench.group(1).await;
-    let mut most = 0;
+async fn repeated_updates_keep_disk_usage_bounded() {
+    let cluster = TestCluster::with_snapshots_every(50);
+    let group = cluster.group(1).await;
+    let mut peak = 0;
     for _ in 0..3 {
-        most = most.max(endless(&bench, &group[0], 4096).await);
+        peak = peak.max(peak_usage(&cluster, &group[0], 4096).await);
     }
-    println!("6 MB written: {most} bytes used");
+    println!("6 MB written: {peak} bytes used");
     // At most 105 entries of 4 KiB, in a database that may be half empty, and the snapshot.
-    assert!(most < 3 << 20, "{most} bytes");
-    bench.stop(&group[0]).await;
+    assert!(peak < 3 << 20, "{peak} bytes");
+    cluster.stop(&group[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_is_bounded_in_bytes_however_few_its_entries() {
-    let bench = Bench::with_snapshots_every(10_000);
-    let link = Arc::new(Link { hub: Arc::clone(&bench.hub), from: 1 });
-    let mut config = config(bench.dir.path(), 1);
-    (config.snapshot_bytes, config.keep) = (1 << 20, 500);
-    let replica = Replica::open(config, link).await.unwrap();
+async fn log_size_is_bounded_with_large_entries() {
+    let cluster = TestCluster::with_snapshots_every(10_000);
+    let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
+    let mut config = config(cluster.dir.path(), 1);
+    (config.snapshot_bytes, config.retained_entries) = (1 << 20, 500);
+    let replica = Replica::open(config, transport).await.unwrap();
     replica.bootstrap(1).await.unwrap();
     for _ in 0..8 {
         overwrite(&replica, 100_000, 20).await;
         // 2 MB were written: twice what calls for a snapshot.
-        let within = async || replica.0.log.bytes_behind(None) <= 2 << 20;
-        until("the log is within its bound", within).await;
+        let is_bounded = async || replica.0.log.bytes_after(None) <= 2 << 20;
+        wait_until("the log is within its bound", is_bounded).await;
     }
     assert!(replica.consensus().unwrap().metrics().purged.is_some());
-    let used = used(&bench);
-    println!("16 MB written: {used} bytes used");
-    assert!(used < 12 << 20, "{used} bytes");
+    let usage = disk_usage(&cluster);
+    println!("16 MB written: {usage} bytes used");
+    assert!(usage < 12 << 20, "{usage} bytes");
     replica.shutdown().await;
-    let again =
-        Replica::open(bench_config(&bench), Arc::new(Link { hub: Arc::default(), from: 1 }));
-    let again = again.await.unwrap();
-    until("all there", async || has(&again, "large")).await;
-    again.shutdown().await;
+    let reopened = Replica::open(
+        cluster_config(&cluster),
+        Arc::new(TestTransport { network: Arc::default(), from: 1 }),
+    );
+    let reopened = reopened.await.unwrap();
+    wait_until("all there", async || has_secret(&reopened, "large")).await;
+    reopened.shutdown().await;
 }
 
-fn bench_config(bench: &Bench) -> ReplicaConfig {
-    config(bench.dir.path(), 1)
+fn cluster_config(cluster: &TestCluster) -> ReplicaConfig {
+    config(cluster.dir.path(), 1)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_is_not_opened_for_another_node() {
-    let bench = Bench::new();
-    let group = bench.group(1).await;
-    bench.stop(&group[0]).await;
-    let mut other = config(bench.dir.path(), 1);
+async fn rejects_directory_of_another_node() {
+    let cluster = TestCluster::new();
+    let group = cluster.group(1).await;
+    cluster.stop(&group[0]).await;
+    let mut other = config(cluster.dir.path(), 1);
     other.node_id = "m2".into();
-    let link = Arc::new(Link { hub: Arc::clone(&bench.hub), from: 1 });
-    let error = Replica::open(other, link).await.err().unwrap();
+    let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
+    let error = Replica::open(other, transport).await.err().unwrap();
     assert!(error.to_string().contains("belongs to node m1, but this is node m2"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bootstrap_cut_short_is_finished_by_the_next() {
-    let bench = Bench::new();
-    let replica = bench.open(1).await;
+async fn resumes_interrupted_bootstrap() {
+    let cluster = TestCluster::new();
+    let replica = cluster.open(1).await;
     replica.prepare(7).await.unwrap();
     replica.shutdown().await;
-    let replica = bench.open(1).await;
-    assert!(!replica.is_initialised());
+    let replica = cluster.open(1).await;
+    assert!(!replica.is_initialized());
     replica.bootstrap(8).await.unwrap();
-    assert!(replica.is_initialised());
+    assert!(replica.is_initialized());
     assert_eq!(replica.raft_id(), Some(7));
-    write(&replica, "s").await.unwrap();
+    write_secret(&replica, "s").await.unwrap();
     replica.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_alone_costs_about_one_sync() {
-    let bench = Bench::new();
-    let group = bench.group(1).await;
+async fn single_commit_costs_about_one_sync() {
+    let cluster = TestCluster::new();
+    let group = cluster.group(1).await;
     let started = Instant::now();
     for n in 0..200 {
-        write(&group[0], &format!("s{n}")).await.unwrap();
+        write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
     // A bound against gross waste only: a sync takes well below 5 ms even on a busy disk.
-    let each = started.elapsed() / 200;
-    assert!(each < Duration::from_millis(50), "{each:?} per commit");
-    bench.stop(&group[0]).await;
+    let per_commit = started.elapsed() / 200;
+    assert!(per_commit < Duration::from_millis(50), "{per_commit:?} per commit");
+    cluster.stop(&group[0]).await;
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::platter::Platter;
+use super::memory_disk::MemoryDisk;
 use crate::disk::database::{LogBackend, Write};
 use crate::disk::redb::Redb;
 
@@ -24,19 +24,19 @@ enum Step {
 }
 
 impl Model {
-    fn draw(&self, random: &mut StdRng) -> Step {
+    fn random_step(&self, rng: &mut StdRng) -> Step {
         let first = self.log.first_key_value().map_or(1, |(index, _)| *index);
         let next = self.log.last_key_value().map_or(first, |(index, _)| index + 1);
-        let mut blob = |most| {
-            let length = random.random_range(1..most);
-            (0..length).map(|_| random.random()).collect::<Vec<u8>>()
+        let mut blob = |max_len| {
+            let length = rng.random_range(1..max_len);
+            (0..length).map(|_| rng.random()).collect::<Vec<u8>>()
         };
         let records: Vec<_> = (0..8).map(|n| blob(if n == 0 { 6000 } else { 400 })).collect();
         let vote = blob(30);
-        let within = random.random_range(first..=next);
-        match random.random_range(0..20) {
-            0 => Step::Truncate(within),
-            1 => Step::Purge(within),
+        let index = rng.random_range(first..=next);
+        match rng.random_range(0..20) {
+            0 => Step::Truncate(index),
+            1 => Step::Purge(index),
             2 => Step::Vote(vote),
             n => Step::Append(next, records[..1 + n % 8].to_vec()),
         }
@@ -46,8 +46,8 @@ impl Model {
         let mut next = self.clone();
         match step {
             Step::Append(from, records) => next.log.extend((*from..).zip(records.iter().cloned())),
-            Step::Truncate(index) => next.log.retain(|at, _| at < index),
-            Step::Purge(index) => next.log.retain(|at, _| at > index),
+            Step::Truncate(index) => next.log.retain(|key, _| key < index),
+            Step::Purge(index) => next.log.retain(|key, _| key > index),
             Step::Vote(vote) => next.vote = Some(vote.clone()),
         }
         next
@@ -73,13 +73,17 @@ fn writes(step: &Step) -> Vec<Write> {
 
 /// Works on the disk until its power fails: what was acknowledged, and what may be there besides.
 /// `None` if the power failed before the database was open.
-fn work(platter: Platter, known: Model, random: &mut StdRng) -> Option<(Model, Model, u64)> {
+fn run_until_power_loss(
+    disk: MemoryDisk,
+    initial: Model,
+    rng: &mut StdRng,
+) -> Option<(Model, Model, u64)> {
     let mut acknowledged = 0;
-    let mut model = known;
-    let backend = Redb::over(platter).ok()?;
+    let mut model = initial;
+    let backend = Redb::with_storage(disk).ok()?;
     assert_eq!(Model::read(&backend), model);
     loop {
-        let step = model.draw(random);
+        let step = model.random_step(rng);
         let next = model.after(&step);
         if backend.commit(writes(&step)).is_err() {
             return Some((model, next, acknowledged));
@@ -89,8 +93,8 @@ fn work(platter: Platter, known: Model, random: &mut StdRng) -> Option<(Model, M
 }
 
 #[test]
-fn a_power_cut_loses_nothing_that_was_acknowledged() {
-    let (cycles, mut random) = super::crash::cycles(50);
+fn acknowledged_commits_survive_power_loss() {
+    let (cycles, mut rng) = super::crash::crash_params(50);
     let (mut image, mut model, mut acknowledged) = (Vec::new(), Model::default(), 0);
     for cycle in 0..cycles {
         // Often a new database: a cut while it is made is a case of its own.
@@ -98,20 +102,20 @@ fn a_power_cut_loses_nothing_that_was_acknowledged() {
             (image, model) = (Vec::new(), Model::default());
         }
         let is_new = image.is_empty();
-        let platter = Platter::new(image.clone(), random.random_range(0..400));
-        let worked = work(platter.clone(), model.clone(), &mut random);
-        if worked.is_none() && is_new {
+        let disk = MemoryDisk::new(image.clone(), rng.random_range(0..400));
+        let outcome = run_until_power_loss(disk.clone(), model.clone(), &mut rng);
+        if outcome.is_none() && is_new {
             // It is made aside, and named only when it is whole: no file is left.
             continue;
         }
-        let (least, most, count) = worked.unwrap_or((model.clone(), model, 0));
-        image = platter.remains(&mut random);
-        let reopened = Platter::new(image, u64::MAX);
-        let backend = Redb::over(reopened.clone());
-        let found = Model::read(&backend.unwrap_or_else(|e| panic!("cycle {cycle}: {e}")));
-        let allowed = found == least || found == most;
+        let (before, after, count) = outcome.unwrap_or((model.clone(), model, 0));
+        image = disk.crash_image(&mut rng);
+        let reopened = MemoryDisk::new(image, u64::MAX);
+        let backend = Redb::with_storage(reopened.clone());
+        let actual = Model::read(&backend.unwrap_or_else(|e| panic!("cycle {cycle}: {e}")));
+        let allowed = actual == before || actual == after;
         assert!(allowed, "cycle {cycle}: after {count} commits");
-        (image, model, acknowledged) = (reopened.synced(), found, acknowledged + count);
+        (image, model, acknowledged) = (reopened.synced(), actual, acknowledged + count);
     }
     println!("{cycles} power cuts, {acknowledged} acknowledged commits, none lost");
 }

@@ -11,11 +11,11 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, chmodat, chownat, ma
 use rustix::io::Errno;
 use rustix::mount::{OpenTreeFlags, open_tree};
 
-use super::place;
+use super::paths;
 use super::system::{DATA_ONLY, bind_at, bind_on, mount_at};
 use crate::plan::{Devices, Plan};
-use crate::profile::device::{self, Facts};
-use crate::shim::tree::{Attributes, Tree};
+use crate::profile::device::{self, DeviceNode};
+use crate::shim::open_tree::{Attributes, Tree};
 use crate::spec::{Device, Sharing};
 
 /// The character devices of every container, with their major and minor numbers.
@@ -48,10 +48,10 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
     create_nodes(plan, root)?;
     create_symlinks(root).map_err(|e| format!("create the symlinks in /dev: {e}"))?;
     if plan.terminal.is_some() && root.resolve_nofollow(CONSOLE).is_err() {
-        place::create(root, Path::new(CONSOLE), false)
+        paths::create(root, Path::new(CONSOLE), false)
             .map_err(|e| format!("create {CONSOLE}: {e}"))?;
     }
-    let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.on_host(TTY_GROUP));
+    let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.to_host_id(TTY_GROUP));
     mount_at(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
     mount_at(root, "/dev/mqueue", "mqueue", DATA_ONLY, "")?;
     if plan.ipc == Sharing::Host {
@@ -67,59 +67,64 @@ pub fn bind_console() -> io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
-    Tree::of(open_tree(io::stdin(), "", flags)?, Attributes::default())?.attach(console.as_fd())
+    Tree::from_fd(open_tree(io::stdin(), "", flags)?, Attributes::default())?
+        .attach(console.as_fd())
 }
 
 /// Creates the device nodes. Of several devices with one path the first is used, so requested devices replace the others.
 fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
     let requested: Vec<Device> = match &plan.devices {
-        Devices::All(files) => files.iter().cloned().chain(device::of_host()).collect(),
+        Devices::All(files) => files.iter().cloned().chain(device::host_devices()).collect(),
         Devices::Some(files, _) => files.clone(),
     };
     let requested = requested.iter().filter_map(|file| {
-        Some((file.source.as_path(), file.target.as_path(), device::facts(file)?))
+        Some((file.source.as_path(), file.target.as_path(), device::resolve_node(file)?))
     });
-    let (uid, gid) = (plan.on_host(0), plan.on_host(0));
+    let (uid, gid) = (plan.to_host_id(0), plan.to_host_id(0));
     let defaults = DEFAULT_DEVICES.map(|(path, major, minor)| {
-        (Path::new(path), Path::new(path), Facts { kind: 'c', major, minor, mode: 0o666, uid, gid })
+        (
+            Path::new(path),
+            Path::new(path),
+            DeviceNode { kind: 'c', major, minor, mode: 0o666, uid, gid },
+        )
     });
-    requested.chain(defaults).try_for_each(|(source, target, facts)| {
-        create_node(root, source, target, &facts)
+    requested.chain(defaults).try_for_each(|(source, target, node)| {
+        create_node(root, source, target, &node)
             .map_err(|e| format!("create device {}: {e}", target.display()))
     })
 }
 
-fn create_node(root: &Root, source: &Path, target: &Path, facts: &Facts) -> io::Result<()> {
-    let target = place::clean(target);
+fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> io::Result<()> {
+    let target = paths::clean(target);
     let parent = target.parent().filter(|parent| parent.starts_with("/dev"));
     let (Some(parent), Some(name)) = (parent, target.file_name()) else {
         return Err(io::Error::other("the path must be below /dev"));
     };
-    let directory = place::exact_directory(root, parent)?;
-    let kind = if facts.kind == 'b' { FileType::BlockDevice } else { FileType::CharacterDevice };
-    match mknodat(&directory, name, kind, Mode::empty(), makedev(facts.major, facts.minor)) {
+    let directory = paths::open_exact_dir(root, parent)?;
+    let kind = if node.kind == 'b' { FileType::BlockDevice } else { FileType::CharacterDevice };
+    match mknodat(&directory, name, kind, Mode::empty(), makedev(node.major, node.minor)) {
         Ok(()) => {}
         Err(Errno::EXIST) => return Ok(()),
         // A daemon that itself runs in a user namespace cannot create nodes, but can bind-mount those it has.
         Err(Errno::PERM) => {
-            let file = place::create(root, &target, false).map_err(io::Error::other)?;
+            let file = paths::create(root, &target, false).map_err(io::Error::other)?;
             return bind_on(&file, source, false, 0);
         }
         Err(error) => return Err(error.into()),
     }
-    let (uid, gid) = (Uid::from_raw(facts.uid), Gid::from_raw(facts.gid));
+    let (uid, gid) = (Uid::from_raw(node.uid), Gid::from_raw(node.gid));
     chownat(&directory, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
-    Ok(chmodat(&directory, name, Mode::from_raw_mode(facts.mode), AtFlags::empty())?)
+    Ok(chmodat(&directory, name, Mode::from_raw_mode(node.mode), AtFlags::empty())?)
 }
 
 fn create_symlinks(root: &Root) -> io::Result<()> {
-    let directory = place::exact_directory(root, Path::new("/dev"))?;
-    let core = place::exact(root, Path::new(KCORE))?.map(|_| ("core", KCORE));
+    let directory = paths::open_exact_dir(root, Path::new("/dev"))?;
+    let core = paths::open_exact(root, Path::new(KCORE))?.map(|_| ("core", KCORE));
     for (name, target) in SYMLINKS.into_iter().chain(core) {
         match rustix::fs::symlinkat(target, &directory, name) {
             // A requested device has this name.
             Err(Errno::EXIST) => {}
-            created => created?,
+            result => result?,
         }
     }
     Ok(())

@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use nix::mount::MsFlags;
 use pathrs::Root;
 
-use super::place;
+use super::paths;
 use super::system::{self, DATA_ONLY, DATA_ONLY_ATTRIBUTES};
-use crate::plan::{Cover, Plan, PlanMount};
+use crate::plan::{MaskedPath, Plan, PlanMount};
+use crate::shim::open_tree::{Attributes, SharedTrees, Tree};
 use crate::shim::setup::secrets::SecretFile;
-use crate::shim::tree::{Attributes, SharedTrees, Tree};
 use crate::shim::user_namespace::UserNamespace;
 use crate::spec::Propagation;
 
 /// The generated files: their names in the container's state directory, and their targets.
-const OWN_FILES: &[(&str, &str)] =
+const GENERATED_FILES: &[(&str, &str)] =
     &[("hosts", "/etc/hosts"), ("hostname", "/etc/hostname"), ("resolv.conf", "/etc/resolv.conf")];
 
 /// The mount sources that are not part of the plan.
@@ -35,7 +35,7 @@ pub struct Sources<'a> {
 struct Mount {
     target: PathBuf,
     /// Description for messages, such as "the file /etc/motd".
-    what: String,
+    description: String,
     source: Source,
     /// Whether the mount is skipped if its target is not allowed or cannot be created.
     optional: bool,
@@ -55,7 +55,7 @@ enum Source {
         is_directory: bool,
         attributes: Attributes,
     },
-    Memory {
+    Tmpfs {
         options: String,
         executable: bool,
     },
@@ -105,26 +105,33 @@ pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), S
 fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
     let Sources { secrets, users, shared } = sources;
     let replaced = |target: &str| plan.mounts.iter().any(|m| m.target() == Path::new(target));
-    let own = OWN_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
-        let path = plan.dir.join(name);
-        let users = users.and_then(|users| users.mapping(&path));
-        let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-        let attributes = Attributes { flags, private: true, user_namespace: users };
-        let source = Source::Tree { path, recursive: false, attributes };
-        let what = format!("the container's {name}");
-        Ok(Mount { target: target.into(), what, source, optional: true, binds_host_devices: false })
-    });
+    let generated =
+        GENERATED_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
+            let path = plan.dir.join(name);
+            let users = users.and_then(|users| users.mapping(&path));
+            let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+            let attributes = Attributes { flags, private: true, user_namespace: users };
+            let source = Source::Tree { path, recursive: false, attributes };
+            let description = format!("the container's {name}");
+            Ok(Mount {
+                target: target.into(),
+                description,
+                source,
+                optional: true,
+                binds_host_devices: false,
+            })
+        });
     let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
         let flags = libc::MOUNT_ATTR_RDONLY | DATA_ONLY_ATTRIBUTES;
         // The files already have the owners of the user namespace.
         let attributes = Attributes { flags, private: true, user_namespace: None };
         let source = Source::Tree { path, recursive: false, attributes };
-        let what = "a secret or config".to_owned();
-        Ok(Mount { target, what, source, optional: false, binds_host_devices: false })
+        let description = "a secret or config".to_owned();
+        Ok(Mount { target, description, source, optional: false, binds_host_devices: false })
     });
-    let planned = plan.mounts.iter().map(|mount| Mount::planned(plan, mount, users, shared));
-    let covers = plan.covers.iter().map(|cover| Ok(Mount::cover(cover)));
-    let all = own.chain(planned).chain(secrets).chain(covers);
+    let planned = plan.mounts.iter().map(|mount| Mount::from_plan(plan, mount, users, shared));
+    let masks = plan.masked_paths.iter().map(|masked_path| Ok(Mount::mask(masked_path)));
+    let all = generated.chain(planned).chain(secrets).chain(masks);
     let mut all: Vec<Mount> = all.collect::<Result<_, String>>()?;
     // The sort is stable, so a mask stays after a bind mount with the same target.
     all.sort_by(|a, b| a.target.cmp(&b.target));
@@ -132,14 +139,14 @@ fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
 }
 
 impl Mount {
-    fn planned(
+    fn from_plan(
         plan: &Plan,
         mount: &PlanMount,
         users: Option<&UserNamespace>,
         shared: &SharedTrees,
     ) -> Result<Self, String> {
         let target = mount.target().clone();
-        let (what, source) = match mount {
+        let (description, source) = match mount {
             PlanMount::Bind { source, read_only, propagation, recursive, flags, .. } => {
                 let flags = flags | if *read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
                 let private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
@@ -156,25 +163,25 @@ impl Mount {
                 };
                 (describe(source)?, tree)
             }
-            PlanMount::Tmpfs { size, mode, options: asked, .. } => {
+            PlanMount::Tmpfs { size, mode, options: requested, .. } => {
                 let mut options = vec![format!("mode={mode:o}")];
                 options.extend(size.map(|size| format!("size={size}")));
-                let others = asked.iter().filter(|option| *option != "exec");
-                options.extend(others.map(|option| tmpfs_option(plan, option)));
-                let executable = asked.iter().any(|option| option == "exec");
-                let source = Source::Memory { options: options.join(","), executable };
+                let mount_options = requested.iter().filter(|option| *option != "exec");
+                options.extend(mount_options.map(|option| tmpfs_option(plan, option)));
+                let executable = requested.iter().any(|option| option == "exec");
+                let source = Source::Tmpfs { options: options.join(","), executable };
                 ("a tmpfs".to_owned(), source)
             }
         };
         let binds_host_devices = binds_host_devices(mount);
-        Ok(Self { target, what, source, optional: false, binds_host_devices })
+        Ok(Self { target, description, source, optional: false, binds_host_devices })
     }
 
-    fn cover(cover: &Cover) -> Self {
-        let what = "a mask".to_owned();
+    fn mask(mask: &MaskedPath) -> Self {
+        let description = "a mask".to_owned();
         Self {
-            target: cover.target.clone(),
-            what,
+            target: mask.target.clone(),
+            description,
             source: Source::Mask,
             optional: false,
             binds_host_devices: false,
@@ -182,29 +189,35 @@ impl Mount {
     }
 
     fn error(&self, reason: &str) -> String {
-        format!("cannot mount {} on {}: {reason}", self.what, self.target.display())
+        format!("cannot mount {} on {}: {reason}", self.description, self.target.display())
     }
 
     fn attach(&self, root: &Root, attached: &mut Attached) -> Result<(), String> {
         let target = attached.rebase(&self.target);
-        let found = match self.open_target(root, &target, &attached.shared) {
-            Ok(Some(found)) => found,
+        let mount_point = match self.open_target(root, &target, &attached.shared) {
+            Ok(Some(mount_point)) => mount_point,
             Ok(None) => return Ok(()),
             Err(_) if self.optional => return Ok(()),
             Err(reason) => return Err(self.error(&reason)),
         };
-        let location =
-            Location { requested: self.target.clone(), resolved: place::of(root, &found)? };
+        let location = Location {
+            requested: self.target.clone(),
+            resolved: paths::container_path(root, &mount_point)?,
+        };
         if matches!(self.source, Source::Shared { .. }) {
             attached.shared.push(location.clone());
         }
         attached.parents.push(location);
-        let mismatch = match (self.source.is_directory(), place::is_directory(&found)) {
+        let mismatch = match (self.source.is_directory(), paths::is_directory(&mount_point)) {
             (Some(false), true) => "directory",
             (Some(true), false) => "file",
-            _ => return self.source.attach(&found).map_err(|e| self.error(&e.to_string())),
+            _ => return self.source.attach(&mount_point).map_err(|e| self.error(&e.to_string())),
         };
-        Err(format!("cannot mount {} over the {mismatch} {}", self.what, self.target.display()))
+        Err(format!(
+            "cannot mount {} over the {mismatch} {}",
+            self.description,
+            self.target.display()
+        ))
     }
 
     /// Opens the mount point, and creates it if it is missing. Returns `None` if there is nothing to mask.
@@ -214,24 +227,24 @@ impl Mount {
         target: &Path,
         shared: &[Location],
     ) -> Result<Option<OwnedFd>, String> {
-        let target = place::landing(root, target)?;
+        let target = paths::resolve_path(root, target)?;
         self.check(&target, shared)?;
-        let found = match (root.resolve(&target), self.source.is_directory()) {
-            (Ok(found), _) => found.into(),
+        let mount_point = match (root.resolve(&target), self.source.is_directory()) {
+            (Ok(mount_point), _) => mount_point.into(),
             (Err(_), None) => return Ok(None),
-            (Err(_), Some(is_directory)) => place::create(root, &target, is_directory)
+            (Err(_), Some(is_directory)) => paths::create(root, &target, is_directory)
                 .map_err(|error| format!("cannot create the mount point: {error}"))?,
         };
         // Another container may have changed a shared volume since the first check.
-        self.check(&place::of(root, &found)?, shared)?;
-        Ok(Some(found))
+        self.check(&paths::container_path(root, &mount_point)?, shared)?;
+        Ok(Some(mount_point))
     }
 
     /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount, from where it would propagate to
     /// the host.
     fn check(&self, resolved: &Path, shared: &[Location]) -> Result<(), String> {
         if !(self.binds_host_devices && resolved == self.target) {
-            place::check_target(resolved)?;
+            paths::check_target(resolved)?;
         }
         let redirected = |mount: &&Location| {
             resolved.starts_with(&mount.resolved) && !self.target.starts_with(&mount.requested)
@@ -255,7 +268,7 @@ fn binds_host_devices(mount: &PlanMount) -> bool {
 fn tmpfs_option(plan: &Plan, option: &str) -> String {
     let owner = option.split_once('=').filter(|(name, _)| matches!(*name, "uid" | "gid"));
     match owner.and_then(|(name, id)| Some((name, id.parse::<u32>().ok()?))) {
-        Some((name, id)) => format!("{name}={}", plan.on_host(id)),
+        Some((name, id)) => format!("{name}={}", plan.to_host_id(id)),
         None => option.to_owned(),
     }
 }
@@ -277,7 +290,7 @@ impl Source {
         match self {
             Self::Tree { path, .. } => Some(path.is_dir()),
             Self::Shared { is_directory, .. } => Some(*is_directory),
-            Self::Memory { .. } => Some(true),
+            Self::Tmpfs { .. } => Some(true),
             Self::Mask => None,
         }
     }
@@ -288,9 +301,9 @@ impl Source {
                 Tree::open(path, *recursive, *attributes)?.attach(target.as_fd())
             }
             Self::Shared { root, attributes, .. } => {
-                Tree::of(root.try_clone()?, *attributes)?.attach(target.as_fd())
+                Tree::from_fd(root.try_clone()?, *attributes)?.attach(target.as_fd())
             }
-            Self::Memory { options, executable } => {
+            Self::Tmpfs { options, executable } => {
                 let mut flags = DATA_ONLY;
                 flags.set(MsFlags::MS_NOEXEC, !executable);
                 system::mount_on(target, "tmpfs", flags, options)

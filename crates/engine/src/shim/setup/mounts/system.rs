@@ -11,12 +11,12 @@ use nix::mount::{MsFlags, mount};
 use pathrs::Root;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
-use super::place;
+use super::paths;
 use crate::cgroup::{self, ROOT as CGROUP_ROOT};
 use crate::inode::descriptor_path;
 use crate::plan::Plan;
 use crate::profile::{MASKED_PATHS, READONLY_PATHS};
-use crate::shim::tree::{Attributes, Tree, set_read_only};
+use crate::shim::open_tree::{Attributes, Tree, set_read_only};
 use crate::spec::Sharing;
 
 /// The cgroup v1 controllers in which programs look up their limits.
@@ -43,7 +43,7 @@ pub fn mount_at(
     flags: MsFlags,
     options: &str,
 ) -> Result<(), String> {
-    place::exact_directory(root, Path::new(target))
+    paths::open_exact_dir(root, Path::new(target))
         .and_then(|directory| mount_on(&directory, kind, flags, options))
         .map_err(|e| format!("cannot mount {kind} on {target}: {e}"))
 }
@@ -51,7 +51,7 @@ pub fn mount_at(
 /// Bind-mounts the host directory `source` on the directory `target`, which is created if it is missing.
 pub fn bind_at(root: &Root, source: &Path, target: &Path, read_only: bool) -> Result<(), String> {
     let flags = DATA_ONLY_ATTRIBUTES | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-    place::exact_directory(root, target)
+    paths::open_exact_dir(root, target)
         .and_then(|directory| bind_on(&directory, source, false, flags))
         .map_err(|e| format!("cannot mount {} on {}: {e}", source.display(), target.display()))
 }
@@ -73,7 +73,7 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
     let flags = if read_only { DATA_ONLY | MsFlags::MS_RDONLY } else { DATA_ONLY };
     mount_at(root, "/sys", "sysfs", flags, "")?;
     let cgroups = Path::new(CGROUP_ROOT);
-    if cgroup::unified() {
+    if cgroup::is_unified() {
         if plan.cgroup_namespace == Sharing::Host {
             // A new mount in the host's cgroup namespace would reset the host's mount options, such as nsdelegate.
             bind_at(root, cgroups, cgroups, read_only)?;
@@ -89,7 +89,7 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
             bind_at(root, &source, &hierarchy, read_only)?;
         }
     }
-    place::exact(root, cgroups).map_err(|e| format!("open {CGROUP_ROOT}: {e}"))
+    paths::open_exact(root, cgroups).map_err(|e| format!("open {CGROUP_ROOT}: {e}"))
 }
 
 /// Writes a kernel parameter through the container's procfs.
@@ -107,8 +107,8 @@ pub fn restrict(root: &Root, cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), Strin
         set_read_only(tmpfs).map_err(|e| format!("make {CGROUP_ROOT} read-only: {e}"))?;
     }
     let apply = |path: &str, restriction: fn(&OwnedFd) -> io::Result<()>| {
-        place::exact(root, Path::new(path))
-            .and_then(|found| found.as_ref().map_or(Ok(()), restriction))
+        paths::open_exact(root, Path::new(path))
+            .and_then(|fd| fd.as_ref().map_or(Ok(()), restriction))
             .map_err(|e| format!("restrict access to {path}: {e}"))
     };
     READONLY_PATHS.iter().try_for_each(|path| apply(path, bind_read_only))?;
@@ -122,7 +122,7 @@ fn bind_read_only(target: &OwnedFd) -> io::Result<()> {
 
 /// Hides a directory under an empty read-only tmpfs, or another file under `/dev/null`.
 pub fn mask(target: &impl AsFd) -> io::Result<()> {
-    if place::is_directory(target) {
+    if paths::is_directory(target) {
         mount_on(target, "tmpfs", DATA_ONLY | MsFlags::MS_RDONLY, "mode=755")
     } else {
         bind_on(target, Path::new("/dev/null"), false, libc::MOUNT_ATTR_RDONLY)

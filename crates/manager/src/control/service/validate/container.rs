@@ -9,31 +9,31 @@ use swarm_api::mount::Type;
 use swarm_api::time::to_std;
 use swarm_api::*;
 
-use super::{invalid, not_negative};
+use super::{check_duration, invalid};
 use crate::error::ApiError;
 
 /// Maximum bytes of a hostname with its placeholders. Managers parse it for every task.
 const MAX_HOSTNAME_TEMPLATE: usize = 4096;
 /// Shortest interval between health checks.
-const MIN_PROBE: Duration = Duration::from_millis(1);
+const MIN_HEALTH_INTERVAL: Duration = Duration::from_millis(1);
 
 pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     ImageRef::parse(&container.image).map_err(invalid)?;
-    not_negative(container.stop_grace_period.as_ref(), "stop grace period")?;
+    check_duration(container.stop_grace_period.as_ref(), "stop grace period")?;
     if container.command == [""] && container.args.is_empty() {
-        let text =
+        let message =
             "the image's entrypoint is cleared, and so is its command: give a command to run";
-        return Err(ApiError::Invalid(text.into()));
+        return Err(ApiError::Invalid(message.into()));
     }
     let probe = container.healthcheck.iter().flat_map(|health| &health.test);
-    let mut words = container.command.iter().chain(&container.args).chain(probe);
-    if words.any(|word| word.contains('\0')) {
-        let text = "a word of the command or of the health check has a zero byte in it";
-        return Err(ApiError::Invalid(text.into()));
+    let mut args = container.command.iter().chain(&container.args).chain(probe);
+    if args.any(|arg| arg.contains('\0')) {
+        let message = "a word of the command or of the health check has a zero byte in it";
+        return Err(ApiError::Invalid(message.into()));
     }
     if !container.dir.is_empty() && !container.dir.starts_with('/') {
-        let text = format!("working directory {:?} must be an absolute path", container.dir);
-        return Err(ApiError::Invalid(text));
+        let message = format!("working directory {:?} must be an absolute path", container.dir);
+        return Err(ApiError::Invalid(message));
     }
     check_templates(container)?;
     check_env(&container.env)?;
@@ -43,9 +43,9 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     check_health(container.healthcheck.as_ref())?;
     let (allowed, score) = (limits::OOM_SCORE, container.oom_score_adj);
     if !allowed.contains(&score) {
-        let (least, most) = (allowed.start(), allowed.end());
-        let text = format!("oom score {score} must be from {least} to {most}");
-        return Err(ApiError::Invalid(text));
+        let (min, max) = (allowed.start(), allowed.end());
+        let message = format!("oom score {score} must be from {min} to {max}");
+        return Err(ApiError::Invalid(message));
     }
     container.privileges.iter().try_for_each(Privileges::check).map_err(invalid)?;
     check_devices(container)?;
@@ -55,18 +55,18 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
 fn check_devices(container: &ContainerSpec) -> Result<(), ApiError> {
     let devices = container.host_access.iter().flat_map(|access| &access.devices);
     for device in devices {
-        host_access::device(&host_access::shown(device)).map_err(invalid)?;
+        host_access::parse_device(&host_access::format_device(device)).map_err(invalid)?;
     }
     Ok(())
 }
 
 fn check_templates(container: &ContainerSpec) -> Result<(), ApiError> {
     let mounts = container.mounts.iter().flat_map(|m| {
-        let of_volume = m.volume_labels.values().chain(m.volume_driver_opts.values());
-        of_volume.chain([&m.source, &m.target])
+        let volume_values = m.volume_labels.values().chain(m.volume_driver_opts.values());
+        volume_values.chain([&m.source, &m.target])
     });
-    for text in mounts.chain([&container.hostname]) {
-        template::check(text).map_err(invalid)?;
+    for value in mounts.chain([&container.hostname]) {
+        template::check(value).map_err(invalid)?;
     }
     for (name, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
         template::check(value).map_err(|error| invalid(format!("variable {name}: {error}")))?;
@@ -84,14 +84,14 @@ fn check_kernel_names(container: &ContainerSpec) -> Result<(), ApiError> {
     if let Some(unknown) = capabilities.find(|name| !kernel::is_capability(name)) {
         return Err(ApiError::Invalid(format!("unknown capability {unknown:?}")));
     }
-    for u in &container.ulimits {
-        if !kernel::is_ulimit(&u.name) {
-            return Err(ApiError::Invalid(format!("unknown ulimit {:?}", u.name)));
+    for ulimit in &container.ulimits {
+        if !kernel::is_ulimit(&ulimit.name) {
+            return Err(ApiError::Invalid(format!("unknown ulimit {:?}", ulimit.name)));
         }
-        if u.soft > u.hard && u.hard >= 0 {
+        if ulimit.soft > ulimit.hard && ulimit.hard >= 0 {
             return Err(ApiError::Invalid(format!(
                 "ulimit {}: soft limit {} is above hard limit {}",
-                u.name, u.soft, u.hard
+                ulimit.name, ulimit.soft, ulimit.hard
             )));
         }
     }
@@ -101,15 +101,15 @@ fn check_kernel_names(container: &ContainerSpec) -> Result<(), ApiError> {
 fn check_env(env: &[String]) -> Result<(), ApiError> {
     match env.iter().find(|e| e.is_empty() || e.starts_with('=') || e.contains('\0')) {
         None => Ok(()),
-        Some(bad) => {
-            let text = format!("invalid environment variable {bad:?}: want NAME=VALUE");
-            Err(ApiError::Invalid(text))
+        Some(value) => {
+            let message = format!("invalid environment variable {value:?}: want NAME=VALUE");
+            Err(ApiError::Invalid(message))
         }
     }
 }
 
 fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
-    let mut seen = BTreeSet::new();
+    let mut targets = BTreeSet::new();
     for mount in mounts {
         let target = mount.target.as_str();
         if !target.starts_with('/') || target == "/" {
@@ -117,9 +117,9 @@ fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
                 "invalid mount target {target:?}: must be an absolute path other than /"
             )));
         }
-        if !seen.insert(target.trim_end_matches('/')) {
-            let text = format!("ContainerSpec: duplicate mount point: {target}");
-            return Err(ApiError::Invalid(text));
+        if !targets.insert(target.trim_end_matches('/')) {
+            let message = format!("ContainerSpec: duplicate mount point: {target}");
+            return Err(ApiError::Invalid(message));
         }
         check_source(mount)?;
         check_sharing(mount)?;
@@ -130,9 +130,9 @@ fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
 }
 
 fn check_driver(mount: &Mount) -> Result<(), ApiError> {
-    let about = |error| format!("volume {}: {error}", mount.source);
-    mount::check_driver(&mount.volume_driver).map_err(|e| ApiError::NotBuilt(about(e)))?;
-    mount::check_options(&mount.volume_driver_opts).map_err(|e| ApiError::Invalid(about(e)))?;
+    let describe = |error| format!("volume {}: {error}", mount.source);
+    mount::check_driver(&mount.volume_driver).map_err(|e| ApiError::Unsupported(describe(e)))?;
+    mount::check_options(&mount.volume_driver_opts).map_err(|e| ApiError::Invalid(describe(e)))?;
     mount
         .tmpfs_options
         .iter()
@@ -141,12 +141,12 @@ fn check_driver(mount: &Mount) -> Result<(), ApiError> {
 }
 
 fn check_sharing(mount: &Mount) -> Result<(), ApiError> {
-    match mount.volume_labels.get(mount::SHARING).map(String::as_str) {
-        Some(other) if !mount::SHARINGS.contains(&other) => Err(ApiError::Invalid(format!(
+    match mount.volume_labels.get(mount::SHARING_LABEL).map(String::as_str) {
+        Some(other) if !mount::SHARING_MODES.contains(&other) => Err(ApiError::Invalid(format!(
             "volume {}: label {}={other}: want {}",
             mount.source,
-            mount::SHARING,
-            mount::SHARINGS.join(" or ")
+            mount::SHARING_LABEL,
+            mount::SHARING_MODES.join(" or ")
         ))),
         _ => Ok(()),
     }
@@ -155,7 +155,7 @@ fn check_sharing(mount: &Mount) -> Result<(), ApiError> {
 fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
     match mount.bind_propagation.as_str() {
         "" | "private" | "rprivate" | "slave" | "rslave" => Ok(()),
-        mode @ ("shared" | "rshared") => Err(ApiError::NotBuilt(format!(
+        mode @ ("shared" | "rshared") => Err(ApiError::Unsupported(format!(
             "bind propagation {mode} of {} is not built yet",
             mount.target
         ))),
@@ -173,12 +173,12 @@ fn check_source(mount: &Mount) -> Result<(), ApiError> {
             "invalid bind mount source {source:?}: must be an absolute path"
         ))),
         Type::Tmpfs if !source.is_empty() => {
-            let text = format!("invalid tmpfs source {source:?}: must be empty");
-            Err(ApiError::Invalid(text))
+            let message = format!("invalid tmpfs source {source:?}: must be empty");
+            Err(ApiError::Invalid(message))
         }
         // An empty name makes an anonymous volume. Templates are filled in on the node.
         Type::Volume if !source.is_empty() && !source.contains("{{") => {
-            name::local(source).map_err(invalid)
+            name::validate_volume(source).map_err(invalid)
         }
         _ => Ok(()),
     }
@@ -186,23 +186,23 @@ fn check_source(mount: &Mount) -> Result<(), ApiError> {
 
 /// Refuses two secrets or configs with the same path.
 fn check_files(container: &ContainerSpec) -> Result<(), ApiError> {
-    let mut seen = BTreeSet::new();
+    let mut paths = BTreeSet::new();
     for secret in &container.secrets {
-        let file = with_ids(secret.file.as_ref(), "secret", &secret.secret_name)?;
+        let file = target_path(secret.file.as_ref(), "secret", &secret.secret_name)?;
         let path =
             if file.starts_with('/') { file.to_owned() } else { format!("/run/secrets/{file}") };
-        claim(&mut seen, path, "secret", &secret.secret_name)?;
+        insert_target(&mut paths, path, "secret", &secret.secret_name)?;
     }
     for config in &container.configs {
-        let file = with_ids(config.file.as_ref(), "config", &config.config_name)?;
+        let file = target_path(config.file.as_ref(), "config", &config.config_name)?;
         let path = format!("/{}", file.trim_start_matches('/'));
-        claim(&mut seen, path, "config", &config.config_name)?;
+        insert_target(&mut paths, path, "config", &config.config_name)?;
     }
     Ok(())
 }
 
 /// The path of the file. Its owner must be a number, as user names are known only inside the image.
-fn with_ids<'a>(
+fn target_path<'a>(
     file: Option<&'a FileTarget>,
     kind: &str,
     name: &'a str,
@@ -210,14 +210,14 @@ fn with_ids<'a>(
     let Some(file) = file else { return Ok(name) };
     match [&file.uid, &file.gid].into_iter().find(|id| id.parse::<u32>().is_err()) {
         None => Ok(&file.name),
-        Some(bad) => Err(ApiError::Invalid(format!(
-            "{kind} {name}: invalid owner {bad:?} of its file: want a number"
+        Some(value) => Err(ApiError::Invalid(format!(
+            "{kind} {name}: invalid owner {value:?} of its file: want a number"
         ))),
     }
 }
 
-fn claim(
-    seen: &mut BTreeSet<String>,
+fn insert_target(
+    paths: &mut BTreeSet<String>,
     path: String,
     kind: &str,
     name: &str,
@@ -225,11 +225,11 @@ fn claim(
     if path.ends_with('/') || path.split('/').any(|part| part == "..") {
         return Err(ApiError::Invalid(format!("{kind} {name}: target {path:?} is no file path")));
     }
-    if seen.contains(&path) {
-        let text = format!("duplicate {kind} target for {name} not allowed: {path} is taken");
-        return Err(ApiError::Invalid(text));
+    if paths.contains(&path) {
+        let message = format!("duplicate {kind} target for {name} not allowed: {path} is taken");
+        return Err(ApiError::Invalid(message));
     }
-    seen.insert(path);
+    paths.insert(path);
     Ok(())
 }
 
@@ -239,24 +239,26 @@ fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
         return Err(invalid(format!("the hostname is longer than {MAX_HOSTNAME_TEMPLATE} bytes")));
     }
     if !container.hostname.is_empty() {
-        let outline = template::outline(&container.hostname).map_err(invalid)?;
-        name::hostname(&outline).map_err(invalid)?;
+        let outline = template::mask_placeholders(&container.hostname).map_err(invalid)?;
+        name::validate_hostname(&outline).map_err(invalid)?;
     }
-    if let Some(bad) = container.hosts.iter().find(|line| !hosts::is_line(line)) {
-        return Err(ApiError::Invalid(format!("invalid host entry {bad:?}: want \"IP NAME\"")));
+    if let Some(value) = container.hosts.iter().find(|line| !hosts::is_valid_entry(line)) {
+        return Err(ApiError::Invalid(format!("invalid host entry {value:?}: want \"IP NAME\"")));
     }
     let servers = container.dns.iter().flat_map(|d| &d.nameservers);
-    if let Some(bad) = servers.into_iter().find(|s| s.parse::<IpAddr>().is_err()) {
-        return Err(ApiError::Invalid(format!("invalid dns server {bad:?}: want an IP address")));
+    if let Some(value) = servers.into_iter().find(|s| s.parse::<IpAddr>().is_err()) {
+        return Err(ApiError::Invalid(format!("invalid dns server {value:?}: want an IP address")));
     }
-    let words = container.dns.iter().flat_map(|d| d.search.iter().chain(&d.options));
-    if let Some(bad) = words.into_iter().find(|w| w.is_empty() || w.contains(char::is_whitespace)) {
-        let text = format!("invalid dns search domain or option {bad:?}: want one word each");
-        return Err(ApiError::Invalid(text));
+    let entries = container.dns.iter().flat_map(|d| d.search.iter().chain(&d.options));
+    if let Some(value) =
+        entries.into_iter().find(|w| w.is_empty() || w.contains(char::is_whitespace))
+    {
+        let message = format!("invalid dns search domain or option {value:?}: want one word each");
+        return Err(ApiError::Invalid(message));
     }
-    if let Some(bad) = container.sysctls.keys().find(|k| !k.contains('.')) {
+    if let Some(value) = container.sysctls.keys().find(|k| !k.contains('.')) {
         return Err(ApiError::Invalid(format!(
-            "invalid sysctl {bad:?}: want a name such as a.b.c"
+            "invalid sysctl {value:?}: want a name such as a.b.c"
         )));
     }
     Ok(())
@@ -278,12 +280,12 @@ fn check_health(health: Option<&HealthConfig>) -> Result<(), ApiError> {
         (&health.start_period, "start period"),
         (&health.start_interval, "start interval"),
     ];
-    for (period, what) in periods {
-        not_negative(period.as_ref(), &format!("healthcheck {what}"))?;
+    for (period, field) in periods {
+        check_duration(period.as_ref(), &format!("healthcheck {field}"))?;
         let period = period.as_ref().map(to_std);
-        if period.is_some_and(|p| !p.is_zero() && p < MIN_PROBE) {
-            let text = format!("healthcheck {what} must be at least 1ms");
-            return Err(ApiError::Invalid(text));
+        if period.is_some_and(|p| !p.is_zero() && p < MIN_HEALTH_INTERVAL) {
+            let message = format!("healthcheck {field} must be at least 1ms");
+            return Err(ApiError::Invalid(message));
         }
     }
     Ok(())

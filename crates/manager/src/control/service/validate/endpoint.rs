@@ -10,18 +10,18 @@ use crate::control::service::ports;
 use crate::error::ApiError;
 
 /// Longest idle timeout in seconds: nodes forget silent connections after this time anyway.
-const MAX_IDLE: i64 = 5 * 24 * 3600;
+const MAX_IDLE_SECS: i64 = 5 * 24 * 3600;
 /// Maximum number of host addresses on which a service publishes one port. Conflict checks compare
 /// these entries pairwise.
 const MAX_ADDRESSES_PER_PORT: usize = 64;
 
 pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
-    let mut published = ports::Published::default();
+    let mut published = ports::PublishedPorts::default();
     let mut tcp_targets = HashMap::new();
     for port in &endpoint.ports {
         check_port(endpoint, port)?;
-        if published.meets(port).next().is_some() {
+        if published.conflicts(port).next().is_some() {
             return Err(ApiError::Invalid(format!(
                 "EndpointSpec: duplicate published ports provided: {}",
                 port.published
@@ -41,28 +41,28 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     }
     let mut proxied = endpoint.ports.iter().filter(|port| port.proxy);
     proxied.try_for_each(|port| check_proxy(port, &tcp_targets))?;
-    check_balance(endpoint)
+    check_load_balancing(endpoint)
 }
 
 /// The PROXY protocol is added by target port, so this port must be the only one with its target.
 /// `tcp_targets` counts the service's TCP ports by target port.
 fn check_proxy(port: &PortConfig, tcp_targets: &HashMap<u32, usize>) -> Result<(), ApiError> {
-    let refuse = |why: &str| {
-        let text = format!("EndpointSpec: port {} with proxy=v2 {why}", port.target);
-        Err(ApiError::Invalid(text))
+    let reject = |reason: &str| {
+        let message = format!("EndpointSpec: port {} with proxy=v2 {reason}", port.target);
+        Err(ApiError::Invalid(message))
     };
     if port.protocol() != Protocol::Tcp {
-        return refuse("must be tcp: the PROXY protocol tells who a connection comes from");
+        return reject("must be tcp: the PROXY protocol tells who a connection comes from");
     }
     if port.mode() != PublishMode::Ingress {
-        return refuse("must be published with mode ingress or local, not host");
+        return reject("must be published with mode ingress or local, not host");
     }
     if port.published == 0 {
-        return refuse("must have a published port: the task is told it");
+        return reject("must have a published port: the task is told it");
     }
     match tcp_targets.get(&port.target) {
         Some(1) => Ok(()),
-        _ => refuse("must be the only one with this target port"),
+        _ => reject("must be the only one with this target port"),
     }
 }
 
@@ -75,21 +75,22 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
     }
     let ingress = port.mode() == PublishMode::Ingress;
     if ingress && endpoint.mode() == EndpointMode::Dnsrr {
-        let text = "EndpointSpec: port published with ingress mode can't be used with dnsrr mode";
-        return Err(invalid(text));
+        let message =
+            "EndpointSpec: port published with ingress mode can't be used with dnsrr mode";
+        return Err(invalid(message));
     }
     if port.local && !ingress {
         return Err(invalid("EndpointSpec: a port is published with mode host or local, not both"));
     }
     if port.protocol() == Protocol::Sctp {
-        return Err(ApiError::NotBuilt(format!(
+        return Err(ApiError::Unsupported(format!(
             "port {}/sctp: publishing sctp ports is not built yet: tcp and udp are",
             port.target
         )));
     }
     match port.host_ip.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => Ok(()),
-        Ok(IpAddr::V6(address)) => Err(ApiError::NotBuilt(format!(
+        Ok(IpAddr::V6(address)) => Err(ApiError::Unsupported(format!(
             "port {} on {address}: publishing on IPv6 addresses is not built yet",
             port.published
         ))),
@@ -101,22 +102,23 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
     }
 }
 
-fn check_balance(endpoint: &EndpointSpec) -> Result<(), ApiError> {
+fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {
     if LbPolicy::try_from(endpoint.lb_policy).is_err() {
         return Err(invalid("EndpointSpec: unknown load-balancing policy"));
     }
-    let asks = endpoint.lb_policy() != LbPolicy::RoundRobin || endpoint.idle_timeout.is_some();
-    if asks && endpoint.mode() == EndpointMode::Dnsrr {
+    let is_customized =
+        endpoint.lb_policy() != LbPolicy::RoundRobin || endpoint.idle_timeout.is_some();
+    if is_customized && endpoint.mode() == EndpointMode::Dnsrr {
         return Err(invalid(
             "EndpointSpec: a load-balancing policy or idle timeout can't be used with dnsrr mode: \
              clients connect to the tasks themselves",
         ));
     }
     match &endpoint.idle_timeout {
-        Some(idle) if !(1..=MAX_IDLE).contains(&idle.seconds) || idle.nanos != 0 => {
+        Some(idle) if !(1..=MAX_IDLE_SECS).contains(&idle.seconds) || idle.nanos != 0 => {
             Err(ApiError::Invalid(format!(
                 "EndpointSpec: idle timeout must be whole seconds from 1s to {}h",
-                MAX_IDLE / 3600
+                MAX_IDLE_SECS / 3600
             )))
         }
         _ => Ok(()),

@@ -17,10 +17,12 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     if !spec.is_job() {
         return Err(invalid("only jobs have a schedule: want mode replicated-job or global-job"));
     }
-    if schedule.history > MAX_HISTORY {
-        let text =
-            format!("history {} is more than the {MAX_HISTORY} runs allowed", schedule.history);
-        return Err(ApiError::Invalid(text));
+    if schedule.history_limit > MAX_HISTORY {
+        let message = format!(
+            "history {} is more than the {MAX_HISTORY} runs allowed",
+            schedule.history_limit
+        );
+        return Err(ApiError::Invalid(message));
     }
-    CronSchedule::of(schedule).map(drop).map_err(invalid)
+    CronSchedule::parse(schedule).map(drop).map_err(invalid)
 }

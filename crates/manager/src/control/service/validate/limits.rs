@@ -12,13 +12,13 @@ const MAX_ENTRIES: usize = 1000;
 /// Refuses a spec that is too large, naming the list that is too long.
 pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let lists = lists(spec);
-    if let Some((what, count)) = lists.into_iter().find(|(_, count)| *count > MAX_ENTRIES) {
-        let advice = match what {
+    if let Some((field, count)) = lists.into_iter().find(|(_, count)| *count > MAX_ENTRIES) {
+        let hint = match field {
             "ports" => "; a task on the host's network (--network host) has all of its node's",
             _ => "",
         };
-        let text = format!("{count} {what} are more than the {MAX_ENTRIES} allowed{advice}");
-        return Err(ApiError::Invalid(text));
+        let message = format!("{count} {field} are more than the {MAX_ENTRIES} allowed{hint}");
+        return Err(ApiError::Invalid(message));
     }
     match spec.encoded_len() {
         0..=OBJECT_BYTES => Ok(()),

@@ -8,7 +8,7 @@ use crate::error::ApiError;
 const EXCLUSIVE: [&str; 2] = ["host", "none"];
 
 /// How options begin that Docker's networks know. Others do nothing there either: the user is warned of them.
-const DOCKER: &str = "com.docker.";
+const DOCKER_OPTION_PREFIX: &str = "com.docker.";
 
 pub fn check(
     networks: &[NetworkAttachmentConfig],
@@ -17,8 +17,8 @@ pub fn check(
     for network in networks {
         let name = &network.target;
         let mut options = network.driver_opts.iter();
-        if let Some((key, value)) = options.find(|(key, _)| key.starts_with(DOCKER)) {
-            return Err(ApiError::NotBuilt(format!(
+        if let Some((key, value)) = options.find(|(key, _)| key.starts_with(DOCKER_OPTION_PREFIX)) {
+            return Err(ApiError::Unsupported(format!(
                 "network {name}: driver option {key}={value} of a service's network is not built \
                  yet"
             )));

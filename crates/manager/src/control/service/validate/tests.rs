@@ -9,7 +9,7 @@ fn spec() -> ServiceSpec {
     ServiceSpec { annotations: Some(annotations), task: Some(task), ..ServiceSpec::default() }
 }
 
-fn refused(change: impl FnOnce(&mut ServiceSpec)) -> String {
+fn validation_error(change: impl FnOnce(&mut ServiceSpec)) -> String {
     let mut spec = spec();
     change(&mut spec);
     service(spec).unwrap_err().to_string()
@@ -28,7 +28,7 @@ fn port(published: u32) -> PortConfig {
 }
 
 #[test]
-fn what_is_left_open_is_filled_in_once() {
+fn applies_defaults_idempotently() {
     let filled = service(spec()).unwrap();
     assert_eq!(filled.mode, Some(service_spec::Mode::Replicated(ReplicatedMode { replicas: 1 })));
     assert_eq!(filled.update.as_ref().unwrap().parallelism, 1);
@@ -38,7 +38,7 @@ fn what_is_left_open_is_filled_in_once() {
 }
 
 #[test]
-fn a_job_s_task_that_succeeded_is_not_restarted_whatever_is_asked_for() {
+fn job_defaults_to_restart_on_failure() {
     let mut job = spec();
     job.mode = Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode {
         total_completions: 3,
@@ -52,60 +52,60 @@ fn a_job_s_task_that_succeeded_is_not_restarted_whatever_is_asked_for() {
 }
 
 #[test]
-fn a_volume_that_says_who_may_write_says_it_in_words_that_are_known() {
+fn validates_volume_sharing_label() {
     let mount = |sharing: &str| Mount {
         source: "db".into(),
         target: "/data".into(),
         volume_labels: [("swarm.sharing".to_owned(), sharing.to_owned())].into(),
         ..Mount::default()
     };
-    let text = refused(|s| container(s).mounts = vec![mount("single")]);
-    let why = "volume db: label swarm.sharing=single: want all or onewriter";
-    assert_eq!(text, format!("service web: {why}"));
-    for known in ["all", "onewriter"] {
+    let message = validation_error(|s| container(s).mounts = vec![mount("single")]);
+    let expected = "volume db: label swarm.sharing=single: want all or onewriter";
+    assert_eq!(message, format!("service web: {expected}"));
+    for sharing in ["all", "onewriter"] {
         let mut spec = spec();
-        container(&mut spec).mounts = vec![mount(known)];
-        assert!(service(spec).is_ok(), "{known}");
+        container(&mut spec).mounts = vec![mount(sharing)];
+        assert!(service(spec).is_ok(), "{sharing}");
     }
 }
 
 #[test]
-fn a_name_that_is_no_dns_label_is_refused() {
-    let text = refused(|s| s.annotations.as_mut().unwrap().name = "a b".into());
-    assert!(text.contains("DNS name component"), "{text}");
+fn rejects_name_with_invalid_dns_label() {
+    let message = validation_error(|s| s.annotations.as_mut().unwrap().name = "a b".into());
+    assert!(message.contains("DNS name component"), "{message}");
 }
 
 #[test]
-fn resources_below_the_minimum_are_refused() {
+fn rejects_resources_below_minimum() {
     let limits = |limits| {
-        refused(move |s| {
+        validation_error(move |s| {
             let resources = ResourceRequirements { limits: Some(limits), reservations: None };
             s.task.as_mut().unwrap().resources = Some(resources);
         })
     };
-    let text = limits(Resources { memory_bytes: 1 << 20, ..Resources::default() });
-    assert_eq!(text, "service web: invalid memory value 1048576: must be at least 4MiB");
-    let text = limits(Resources { memory_bytes: (4 << 20) - 1, ..Resources::default() });
-    assert!(text.contains("must be at least 4MiB"), "{text}");
-    let text = limits(Resources { nano_cpus: 1, ..Resources::default() });
-    assert!(text.contains("must be at least 0.001"), "{text}");
+    let message = limits(Resources { memory_bytes: 1 << 20, ..Resources::default() });
+    assert_eq!(message, "service web: invalid memory value 1048576: must be at least 4MiB");
+    let message = limits(Resources { memory_bytes: (4 << 20) - 1, ..Resources::default() });
+    assert!(message.contains("must be at least 4MiB"), "{message}");
+    let message = limits(Resources { nano_cpus: 1, ..Resources::default() });
+    assert!(message.contains("must be at least 0.001"), "{message}");
 }
 
 #[test]
-fn two_mounts_on_one_point_are_refused() {
+fn rejects_duplicate_mount_point() {
     let mount = |target: &str| Mount {
         target: target.into(),
         r#type: Type::Tmpfs.into(),
         ..Mount::default()
     };
-    let text = refused(|s| container(s).mounts = vec![mount("/data"), mount("/data/")]);
-    assert!(text.contains("ContainerSpec: duplicate mount point: /data/"), "{text}");
+    let message = validation_error(|s| container(s).mounts = vec![mount("/data"), mount("/data/")]);
+    assert!(message.contains("ContainerSpec: duplicate mount point: /data/"), "{message}");
 }
 
 #[test]
-fn a_secret_and_a_config_cannot_share_a_target() {
+fn rejects_shared_secret_and_config_target() {
     let file = || Some(FileTarget { name: "/etc/x".into(), mode: 0o400, ..FileTarget::default() });
-    let text = refused(|s| {
+    let message = validation_error(|s| {
         let secret =
             SecretReference { secret_name: "a".into(), file: file(), ..Default::default() };
         let config =
@@ -113,19 +113,19 @@ fn a_secret_and_a_config_cannot_share_a_target() {
         container(s).secrets.push(secret);
         container(s).configs.push(config);
     });
-    assert!(text.contains("duplicate config target for b not allowed"), "{text}");
+    assert!(message.contains("duplicate config target for b not allowed"), "{message}");
 }
 
 #[test]
-fn ingress_ports_need_a_virtual_ip() {
-    let text = refused(|s| ports(s, EndpointMode::Dnsrr, vec![port(8080)]));
-    assert!(text.contains("can't be used with dnsrr mode"), "{text}");
-    let text = refused(|s| ports(s, EndpointMode::Vip, vec![port(8080), port(8080)]));
-    assert!(text.contains("duplicate published ports provided: 8080"), "{text}");
+fn ingress_ports_require_vip_mode() {
+    let message = validation_error(|s| ports(s, EndpointMode::Dnsrr, vec![port(8080)]));
+    assert!(message.contains("can't be used with dnsrr mode"), "{message}");
+    let message = validation_error(|s| ports(s, EndpointMode::Vip, vec![port(8080), port(8080)]));
+    assert!(message.contains("duplicate published ports provided: 8080"), "{message}");
 }
 
 #[test]
-fn host_addresses_of_one_port_are_limited() {
+fn limits_host_addresses_per_port() {
     let on_addresses = |count: u8| {
         let on_address = |last| PortConfig { host_ip: format!("10.0.0.{last}"), ..port(8080) };
         (1..=count).map(on_address).collect()
@@ -133,35 +133,38 @@ fn host_addresses_of_one_port_are_limited() {
     let mut accepted = spec();
     ports(&mut accepted, EndpointMode::Vip, on_addresses(64));
     service(accepted).unwrap();
-    assert_refused("at most 64 host addresses", |s| ports(s, EndpointMode::Vip, on_addresses(65)));
+    assert_rejected("at most 64 host addresses", |s| ports(s, EndpointMode::Vip, on_addresses(65)));
 }
 
 #[test]
-fn a_constraint_that_does_not_parse_is_refused() {
-    let text = refused(|s| {
+fn rejects_invalid_constraint() {
+    let message = validation_error(|s| {
         let constraints = vec!["node.role=manager".to_owned()];
         let placement = Placement { constraints, ..Placement::default() };
         s.task.as_mut().unwrap().placement = Some(placement);
     });
-    assert!(text.contains("expected one operator from ==, !="), "{text}");
+    assert!(message.contains("expected one operator from ==, !="), "{message}");
 }
 
 #[test]
-fn an_image_that_does_not_parse_is_refused() {
-    assert!(refused(|s| container(s).image = "Web".into()).contains("lowercase"));
-    assert!(refused(|s| container(s).image = String::new()).contains("invalid image reference"));
+fn rejects_invalid_image_reference() {
+    assert!(validation_error(|s| container(s).image = "Web".into()).contains("lowercase"));
+    assert!(
+        validation_error(|s| container(s).image = String::new())
+            .contains("invalid image reference")
+    );
 }
 
-fn assert_refused(want: &str, change: impl FnOnce(&mut ServiceSpec)) {
-    let text = refused(change);
-    assert!(text.contains(want), "want {want:?} in: {text}");
+fn assert_rejected(expected: &str, change: impl FnOnce(&mut ServiceSpec)) {
+    let message = validation_error(change);
+    assert!(message.contains(expected), "want {expected:?} in: {message}");
 }
 
 #[test]
-fn what_no_node_carries_out_is_refused() {
+fn rejects_unsupported_mount_options() {
     let mount = || Mount { target: "/d".into(), ..Mount::default() };
     for propagation in ["shared", "rshared", "sideways"] {
-        assert_refused("bind propagation", |s| {
+        assert_rejected("bind propagation", |s| {
             container(s).mounts.push(Mount {
                 r#type: Type::Bind.into(),
                 source: "/d".into(),
@@ -171,11 +174,11 @@ fn what_no_node_carries_out_is_refused() {
         });
     }
     for source in ["", "data", "{{.Task.Slot}}"] {
-        assert_refused("volume driver nfs is not supported", |s| {
+        assert_rejected("volume driver nfs is not supported", |s| {
             let source = source.into();
             container(s).mounts.push(Mount { source, volume_driver: "nfs".into(), ..mount() });
         });
-        assert_refused("volume options: type is missing", |s| {
+        assert_rejected("volume options: type is missing", |s| {
             let volume_driver_opts = [("o".to_owned(), "bind".to_owned())].into();
             let source = source.into();
             container(s).mounts.push(Mount { source, volume_driver_opts, ..mount() });
@@ -184,37 +187,37 @@ fn what_no_node_carries_out_is_refused() {
 }
 
 #[test]
-fn names_that_no_kernel_knows_are_refused() {
-    assert_refused("unknown stop signal \"SIGFOO\"", |s| {
+fn rejects_invalid_container_settings() {
+    assert_rejected("unknown stop signal \"SIGFOO\"", |s| {
         container(s).stop_signal = "SIGFOO".into();
     });
-    assert_refused("unknown capability \"FLY\"", |s| container(s).cap_add.push("FLY".into()));
-    assert_refused("unknown capability \"FLY\"", |s| container(s).cap_drop.push("FLY".into()));
-    assert_refused("unknown ulimit \"files\"", |s| {
+    assert_rejected("unknown capability \"FLY\"", |s| container(s).cap_add.push("FLY".into()));
+    assert_rejected("unknown capability \"FLY\"", |s| container(s).cap_drop.push("FLY".into()));
+    assert_rejected("unknown ulimit \"files\"", |s| {
         container(s).ulimits.push(Ulimit { name: "files".into(), soft: 1, hard: 2 });
     });
     for line in ["10.0.0.1\tdb", "10.0.0.1  db", "10.0.0.1 ", "db 10.0.0.1", "10.0.0.1"] {
-        assert_refused("want \"IP NAME\"", |s| container(s).hosts.push(line.into()));
+        assert_rejected("want \"IP NAME\"", |s| container(s).hosts.push(line.into()));
     }
-    assert_refused("{{ is not closed", |s| container(s).hostname = "{{.Task.Slot".into());
-    assert_refused("directory \"app\" must be", |s| container(s).dir = "app".into());
-    assert_refused("invalid hostname", |s| container(s).hostname = "x\n6.6.6.6 a.com".into());
-    assert_refused("want a number", |s| {
+    assert_rejected("{{ is not closed", |s| container(s).hostname = "{{.Task.Slot".into());
+    assert_rejected("directory \"app\" must be", |s| container(s).dir = "app".into());
+    assert_rejected("invalid hostname", |s| container(s).hostname = "x\n6.6.6.6 a.com".into());
+    assert_rejected("want a number", |s| {
         let file = Some(FileTarget { uid: "root".into(), mode: 0o400, ..FileTarget::default() });
         let secret = SecretReference { secret_name: "a".into(), file, ..Default::default() };
         container(s).secrets.push(secret);
     });
-    let mut sound = spec();
-    let container = container(&mut sound);
+    let mut valid = spec();
+    let container = container(&mut valid);
     container.stop_signal = "SIGRTMIN+3".into();
     container.cap_add = vec!["net_admin".into(), "ALL".into()];
     container.hosts = vec!["10.0.0.1 db".into(), "::1 a b".into()];
     container.ulimits.push(Ulimit { name: "nofile".into(), soft: 1, hard: 2 });
-    service(sound).unwrap();
+    service(valid).unwrap();
 }
 
 #[test]
-fn log_options_are_those_that_nodes_know() {
+fn validates_log_options() {
     let driver = |key: &str, value: &str| {
         let options = [(key.to_owned(), value.to_owned())].into();
         let driver = LogDriver { name: "json-file".into(), options };
@@ -234,7 +237,7 @@ fn log_options_are_those_that_nodes_know() {
 }
 
 #[test]
-fn the_hosts_network_stands_alone_and_publishes_nothing_on_every_node() {
+fn host_network_excludes_other_networks_and_ingress() {
     let attach = |s: &mut ServiceSpec, names: &[&str]| {
         let attach = |target: &&str| NetworkAttachmentConfig {
             target: (*target).into(),
@@ -243,41 +246,41 @@ fn the_hosts_network_stands_alone_and_publishes_nothing_on_every_node() {
         s.task.as_mut().unwrap().networks = names.iter().map(attach).collect();
     };
     for names in [["host", "app"], ["app", "host"], ["none", "bridge"]] {
-        assert_refused("cannot be combined with network", |s| attach(s, &names));
+        assert_rejected("cannot be combined with network", |s| attach(s, &names));
     }
-    assert_refused("cannot publish ports in ingress mode", |s| {
+    assert_rejected("cannot publish ports in ingress mode", |s| {
         attach(s, &["host"]);
         ports(s, EndpointMode::Vip, vec![port(8080)]);
     });
-    assert_refused("driver option com.docker.a=b of a service's network is not built yet", |s| {
+    assert_rejected("driver option com.docker.a=b of a service's network is not built yet", |s| {
         attach(s, &["app"]);
         let networks = &mut s.task.as_mut().unwrap().networks;
         networks[0].driver_opts.insert("com.docker.a".into(), "b".into());
     });
-    let mut sound = spec();
-    attach(&mut sound, &["host"]);
+    let mut valid = spec();
+    attach(&mut valid, &["host"]);
     ports(
-        &mut sound,
+        &mut valid,
         EndpointMode::Vip,
         vec![PortConfig { mode: PublishMode::Host.into(), ..port(8080) }],
     );
-    service(sound).unwrap();
+    service(valid).unwrap();
 }
 
 #[test]
-fn a_search_domain_or_option_that_would_be_two_is_refused() {
+fn rejects_whitespace_in_dns_settings() {
     for dns in [
         DnsConfig { search: vec!["a b".into()], ..DnsConfig::default() },
         DnsConfig { options: vec!["ndots:1\nnameserver 192.0.2.1".into()], ..DnsConfig::default() },
     ] {
-        assert_refused("invalid dns search domain or option", |s| {
+        assert_rejected("invalid dns search domain or option", |s| {
             s.task.as_mut().unwrap().container.as_mut().unwrap().dns = Some(dns);
         });
     }
 }
 
 #[test]
-fn what_is_asked_of_ports_and_virtual_addresses_is_refused_where_it_cannot_be() {
+fn rejects_invalid_endpoint_settings() {
     let endpoint = |port: PortConfig, change: fn(&mut EndpointSpec)| {
         move |s: &mut ServiceSpec| {
             let mut endpoint = EndpointSpec { ports: vec![port], ..EndpointSpec::default() };
@@ -286,50 +289,50 @@ fn what_is_asked_of_ports_and_virtual_addresses_is_refused_where_it_cannot_be() 
         }
     };
     let sctp = PortConfig { protocol: Protocol::Sctp.into(), ..port(80) };
-    assert_refused("sctp ports is not built", endpoint(sctp, |_| {}));
+    assert_rejected("sctp ports is not built", endpoint(sctp, |_| {}));
     let v6 = PortConfig { host_ip: "::1".into(), ..port(80) };
-    assert_refused("::1", endpoint(v6, |_| {}));
+    assert_rejected("::1", endpoint(v6, |_| {}));
     let name = PortConfig { host_ip: "localhost".into(), ..port(80) };
-    assert_refused("invalid host address \"localhost\"", endpoint(name, |_| {}));
+    assert_rejected("invalid host address \"localhost\"", endpoint(name, |_| {}));
     let both = PortConfig { local: true, mode: PublishMode::Host.into(), ..port(80) };
-    assert_refused("mode host or local", endpoint(both, |_| {}));
+    assert_rejected("mode host or local", endpoint(both, |_| {}));
     let proxy = PortConfig { proxy: true, ..port(80) };
     let udp = PortConfig { protocol: Protocol::Udp.into(), ..proxy.clone() };
-    assert_refused("port 80 with proxy=v2 must be tcp", endpoint(udp, |_| {}));
+    assert_rejected("port 80 with proxy=v2 must be tcp", endpoint(udp, |_| {}));
     let host = PortConfig { mode: PublishMode::Host.into(), ..proxy.clone() };
-    assert_refused("mode ingress or local, not host", endpoint(host, |_| {}));
-    let chosen = PortConfig { published: 0, ..proxy.clone() };
-    assert_refused("must have a published port", endpoint(chosen, |_| {}));
-    assert_refused("the only one with this target", endpoint(proxy, |e| e.ports.push(port(81))));
+    assert_rejected("mode ingress or local, not host", endpoint(host, |_| {}));
+    let dynamic = PortConfig { published: 0, ..proxy.clone() };
+    assert_rejected("must have a published port", endpoint(dynamic, |_| {}));
+    assert_rejected("the only one with this target", endpoint(proxy, |e| e.ports.push(port(81))));
     let idle = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
-    for wrong in [-1, 0, 432_001] {
-        assert_refused("idle timeout must be whole seconds from 1s to 120h", |s| {
-            s.endpoint.get_or_insert_default().idle_timeout = idle(wrong);
+    for seconds in [-1, 0, 432_001] {
+        assert_rejected("idle timeout must be whole seconds from 1s to 120h", |s| {
+            s.endpoint.get_or_insert_default().idle_timeout = idle(seconds);
         });
     }
-    assert_refused("can't be used with dnsrr mode", |s| {
+    assert_rejected("can't be used with dnsrr mode", |s| {
         let endpoint = s.endpoint.get_or_insert_default();
         endpoint.set_mode(EndpointMode::Dnsrr);
         endpoint.set_lb_policy(LbPolicy::SourceHash);
     });
     let overlapping = PortConfig { host_ip: "127.0.0.1".into(), ..port(80) };
-    assert_refused("duplicate published ports provided: 80", |s| {
+    assert_rejected("duplicate published ports provided: 80", |s| {
         s.endpoint.get_or_insert_default().ports = vec![port(80), overlapping];
     });
 }
 
 #[test]
-fn times_and_counts_that_cannot_be_are_refused_before_anybody_adds_them_up() {
-    let ages = Some(prost_types::Duration { seconds: i64::MAX, nanos: 0 });
-    assert_refused("healthcheck start period must be at most 87600h", |s| {
-        container(s).healthcheck = Some(HealthConfig { start_period: ages, ..Default::default() });
+fn rejects_overflowing_durations_and_counts() {
+    let huge = Some(prost_types::Duration { seconds: i64::MAX, nanos: 0 });
+    assert_rejected("healthcheck start period must be at most 87600h", |s| {
+        container(s).healthcheck = Some(HealthConfig { start_period: huge, ..Default::default() });
     });
-    assert_refused("restart delay must be at most", |s| {
-        let restart = RestartPolicy { delay: ages, ..RestartPolicy::default() };
+    assert_rejected("restart delay must be at most", |s| {
+        let restart = RestartPolicy { delay: huge, ..RestartPolicy::default() };
         s.task.as_mut().unwrap().restart = Some(restart);
     });
     for count in [-5, i64::MAX] {
-        assert_refused("of resource gpu: must be from 0 to 1000000000", |s| {
+        assert_rejected("of resource gpu: must be from 0 to 1000000000", |s| {
             let gpu = GenericResource { kind: "gpu".into(), count, names: Vec::new() };
             let reservations = Some(Resources { generic: vec![gpu], ..Resources::default() });
             let resources = ResourceRequirements { reservations, ..Default::default() };
@@ -339,29 +342,32 @@ fn times_and_counts_that_cannot_be_are_refused_before_anybody_adds_them_up() {
 }
 
 #[test]
-fn a_service_has_as_many_ports_as_it_can_use_and_no_more() {
+fn limits_published_port_count() {
     let range = |last: u32| (1..=last).map(port).collect::<Vec<_>>();
-    let mut sound = spec();
-    ports(&mut sound, EndpointMode::Vip, range(1000));
-    service(sound).unwrap();
-    let all = refused(|s| ports(s, EndpointMode::Vip, range(65_535)));
-    assert!(all.starts_with("service web: 65535 ports are more than the 1000 allowed"), "{all}");
+    let mut valid = spec();
+    ports(&mut valid, EndpointMode::Vip, range(1000));
+    service(valid).unwrap();
+    let error = validation_error(|s| ports(s, EndpointMode::Vip, range(65_535)));
+    assert!(
+        error.starts_with("service web: 65535 ports are more than the 1000 allowed"),
+        "{error}"
+    );
 }
 
 #[test]
-fn lists_and_specs_without_an_end_are_refused_by_what_is_too_much() {
-    assert_refused("100000 placement constraints are more than the 1000 allowed", |s| {
+fn rejects_oversized_lists_and_specs() {
+    assert_rejected("100000 placement constraints are more than the 1000 allowed", |s| {
         let constraints = vec!["node.role==worker".to_owned(); 100_000];
         let placement = Placement { constraints, ..Placement::default() };
         s.task.as_mut().unwrap().placement = Some(placement);
     });
-    assert_refused("100000 host entries are more than", |s| {
+    assert_rejected("100000 host entries are more than", |s| {
         container(s).hosts = vec!["10.0.0.1 a".into(); 100_000];
     });
-    assert_refused("100000 dependencies are more than", |s| {
+    assert_rejected("100000 dependencies are more than", |s| {
         s.depends_on = vec![Dependency::default(); 100_000];
     });
-    assert_refused("put large data into configs", |s| {
+    assert_rejected("put large data into configs", |s| {
         container(s).env.push(format!("A={}", "x".repeat(2 << 20)));
     });
 }

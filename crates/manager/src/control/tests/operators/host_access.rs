@@ -1,12 +1,12 @@
 //! User namespaces, admin-only settings, and updates of services with host access.
 
 use super::*;
-use crate::control::tests::placement::{live, with_nodes};
+use crate::control::tests::placement::{converge, with_nodes};
 
 type Edit = fn(&mut ServiceSpec);
 
 fn with_bind() -> ServiceSpec {
-    let mut spec = service_of("shop_files", "shop");
+    let mut spec = stack_service("shop_files", "shop");
     let bind = mount::parse_csv("type=bind,source=/tenants/{{.Service.Labels.dir}},target=/data");
     container(&mut spec).mounts = vec![bind.unwrap()];
     spec
@@ -17,19 +17,19 @@ fn userns_of(service: &Service) -> Userns {
 }
 
 #[tokio::test]
-async fn an_operators_service_always_has_a_private_user_namespace() {
+async fn operator_services_use_private_user_namespace() {
     let (root, ci) = contexts(&["shop"]).await;
     for userns in [Userns::Default, Userns::Auto, Userns::Private, Userns::Host] {
-        let mut spec = service_of(&format!("shop_{}", userns::word(userns)), "shop");
+        let mut spec = stack_service(&format!("shop_{}", userns::as_str(userns)), "shop");
         container(&mut spec).set_userns(userns);
-        let stored = make(&ci, spec).await.ok().map(|service| userns_of(&service));
+        let stored = create_service(&ci, spec).await.ok().map(|service| userns_of(&service));
         assert_eq!(stored, (userns != Userns::Host).then_some(Userns::Private), "{userns:?}");
     }
     let error = edit(&ci, "shop_auto", |spec| container(spec).user = "70000".into()).await;
     assert!(error.unwrap_err().contains("user or group 70000"));
 
     // Scaling does not replace an admin's tasks, but a new image or a rollback does.
-    make(&root, service_of("shop_db", "shop")).await.unwrap();
+    create_service(&root, stack_service("shop_db", "shop")).await.unwrap();
     let scaled = edit(&ci, "shop_db", |spec| spec.mode = replicas(2)).await.unwrap();
     assert_eq!(userns_of(&scaled), Userns::Default);
     edit(&ci, "shop_db", |spec| container(spec).args = vec!["x".into()]).await.unwrap();
@@ -38,18 +38,18 @@ async fn an_operators_service_always_has_a_private_user_namespace() {
 }
 
 #[tokio::test]
-async fn redeploying_an_unchanged_spec_changes_nothing() {
+async fn redeploying_unchanged_spec_is_noop() {
     let (_, ci) = contexts(&["shop"]).await;
-    let spec = service_of("shop_web", "shop");
-    let stored = make(&ci, spec.clone()).await.unwrap();
-    let unchanged = service::unchanged(&ci, &ci.store.view(), &[update_of(&stored, spec)]);
+    let spec = stack_service("shop_web", "shop");
+    let stored = create_service(&ci, spec.clone()).await.unwrap();
+    let unchanged = service::unchanged(&ci, &ci.store.view(), &[update_request(&stored, spec)]);
     assert_eq!(unchanged.unwrap(), [stored.id]);
 }
 
 #[tokio::test]
-async fn a_service_with_host_access_can_only_be_scaled_or_restarted() {
+async fn host_access_service_allows_only_scale_or_restart() {
     let (root, ci) = contexts(&["shop"]).await;
-    make(&root, with_bind()).await.unwrap();
+    create_service(&root, with_bind()).await.unwrap();
     let edits: [(Edit, bool); 6] = [
         (|spec| spec.mode = replicas(3), true),
         (|spec| spec.task.as_mut().unwrap().force_update += 1, true),
@@ -65,13 +65,13 @@ async fn a_service_with_host_access_can_only_be_scaled_or_restarted() {
 }
 
 #[tokio::test]
-async fn host_access_counts_until_its_last_task_has_stopped() {
+async fn host_access_applies_until_last_task_stops() {
     let root = with_nodes(&[("n1", 100 << 20)]).await;
     let mut ci = ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
     ci.client = Some(ApiClient { role: ClientRole::Operator.into(), ..ApiClient::default() });
     shared_network(&root).await;
-    make(&root, with_bind()).await.unwrap();
-    live(&root).await;
+    create_service(&root, with_bind()).await.unwrap();
+    converge(&root).await;
     edit(&root, "shop_files", |spec| container(spec).mounts.clear()).await.unwrap();
     let relabel = |spec: &mut ServiceSpec| drop(labels(spec).insert("dir".into(), "bank".into()));
     assert!(edit(&ci, "shop_files", relabel).await.unwrap_err().contains("a bind mount"));
@@ -79,12 +79,12 @@ async fn host_access_counts_until_its_last_task_has_stopped() {
     let connected =
         task::connect::connect(&ci, ConnectTaskRequest { network, task, aliases: vec![] });
     assert!(connected.await.unwrap_err().to_string().contains("a bind mount"));
-    live(&root).await;
+    converge(&root).await;
     edit(&ci, "shop_files", relabel).await.unwrap();
 }
 
 #[tokio::test]
-async fn high_limits_need_an_admin_and_survive_an_operators_update() {
+async fn high_limits_require_admin_and_survive_updates() {
     let (root, ci) = contexts(&["shop"]).await;
     let edits: [Edit; 3] = [
         |spec| {
@@ -102,21 +102,21 @@ async fn high_limits_need_an_admin_and_survive_an_operators_update() {
     ];
     for (index, change) in edits.into_iter().enumerate() {
         let name = format!("shop_{index}");
-        let mut spec = service_of(&name, "shop");
+        let mut spec = stack_service(&name, "shop");
         change(&mut spec);
-        assert!(make(&ci, spec.clone()).await.unwrap_err().contains("requires an admin"));
-        make(&root, spec).await.unwrap();
+        assert!(create_service(&ci, spec.clone()).await.unwrap_err().contains("requires an admin"));
+        create_service(&root, spec).await.unwrap();
         edit(&ci, &name, |spec| container(spec).args = vec!["new".into()]).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_volume_of_a_service_with_host_access_is_admin_only() {
+async fn volume_shared_with_host_access_requires_admin() {
     let (root, ci) = contexts(&["shop"]).await;
-    let (mut agent, mut web) = (with_bind(), service_of("shop_web", "shop"));
+    let (mut agent, mut web) = (with_bind(), stack_service("shop_web", "shop"));
     let volume = mount::parse_csv("source=shop_scripts,target=/scripts").unwrap();
     container(&mut agent).mounts.push(volume.clone());
     container(&mut web).mounts.push(volume);
-    make(&root, agent).await.unwrap();
-    assert!(make(&ci, web).await.unwrap_err().contains("is used by service shop_files"));
+    create_service(&root, agent).await.unwrap();
+    assert!(create_service(&ci, web).await.unwrap_err().contains("is used by service shop_files"));
 }

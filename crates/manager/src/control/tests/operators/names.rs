@@ -1,18 +1,18 @@
 //! Ownership of object names and DNS names, and system objects.
 
 use super::*;
-use crate::control::tests::placement::{live, with_nodes};
+use crate::control::tests::placement::{converge, with_nodes};
 
 fn on_shared(name: &str, stack: &str, aliases: &[&str]) -> ServiceSpec {
-    let mut spec = service_of(name, stack);
+    let mut spec = stack_service(name, stack);
     attach(&mut spec, "shared", aliases);
     spec
 }
 
 #[tokio::test]
-async fn an_operator_creates_only_names_that_its_stack_owns() {
+async fn operator_can_only_create_names_owned_by_stack() {
     let (root, ci) = contexts(&["shop"]).await;
-    secret_of(&root, "shop_db_password", "shop_db").await.unwrap();
+    create_stack_secret(&root, "shop_db_password", "shop_db").await.unwrap();
     for (name, is_allowed) in [
         ("shop_web", true),
         ("shop_db", true),
@@ -23,12 +23,12 @@ async fn an_operator_creates_only_names_that_its_stack_owns() {
         ("shop_db_pg", false),
         ("shop_DB_pg", false),
     ] {
-        let annotations = || of_stack(name, "shop");
+        let annotations = || stack_annotations(name, "shop");
         let network = Some(NetworkSpec { annotations: annotations(), ..Default::default() });
         let config = ConfigSpec { annotations: annotations(), data: vec![1], ..Default::default() };
         let results = [
-            make(&ci, service_of(name, "shop")).await.is_ok(),
-            secret_of(&ci, name, "shop").await.is_ok(),
+            create_service(&ci, stack_service(name, "shop")).await.is_ok(),
+            create_stack_secret(&ci, name, "shop").await.is_ok(),
             network::create(&ci, CreateNetworkRequest { spec: network }).await.is_ok(),
             config::create(&ci, CreateConfigRequest { spec: Some(config) }).await.is_ok(),
         ];
@@ -37,26 +37,29 @@ async fn an_operator_creates_only_names_that_its_stack_owns() {
 }
 
 #[tokio::test]
-async fn a_new_stack_does_not_adopt_names_that_an_operator_prepared() {
+async fn new_stack_cannot_adopt_operator_names() {
     let (root, ci) = contexts(&["shop"]).await;
-    secret_of(&ci, "shop_db_tls", "shop").await.unwrap();
-    let mut web = service_of("shop_web", "shop");
+    create_stack_secret(&ci, "shop_db_tls", "shop").await.unwrap();
+    let mut web = stack_service("shop_web", "shop");
     container(&mut web).mounts = vec![mount::parse_csv("source=shop_mq_data,target=/d").unwrap()];
-    make(&ci, web).await.unwrap();
-    for (stack, taken) in [("shop_db", "secret shop_db_tls"), ("shop_mq", "volume shop_mq_data")] {
-        let error = make(&root, service_of(&format!("{stack}_main"), stack)).await.unwrap_err();
-        assert!(error.contains(taken), "{error}");
+    create_service(&ci, web).await.unwrap();
+    for (stack, conflict) in [("shop_db", "secret shop_db_tls"), ("shop_mq", "volume shop_mq_data")]
+    {
+        let error = create_service(&root, stack_service(&format!("{stack}_main"), stack))
+            .await
+            .unwrap_err();
+        assert!(error.contains(conflict), "{error}");
     }
-    make(&root, service_of("shop_cache_main", "shop_cache")).await.unwrap();
+    create_service(&root, stack_service("shop_cache_main", "shop_cache")).await.unwrap();
 }
 
 #[tokio::test]
-async fn other_stacks_see_only_owned_names_and_those_that_an_admin_added() {
+async fn exports_only_owned_and_admin_granted_names() {
     let (root, ci) = contexts(&["shop"]).await;
     shared_network(&root).await;
     let visible = |service: Service| visible_names(&root.store.view(), &service);
     let aliases = ["web", "db", "bank_db", "Shop_API", "shop_db_pg", "shop_x.example.com"];
-    let web = make(&ci, on_shared("shop_web", "shop", &aliases)).await.unwrap();
+    let web = create_service(&ci, on_shared("shop_web", "shop", &aliases)).await.unwrap();
     assert_eq!(visible(web), ["shop_api", "shop_web"]);
 
     // An admin's update does not publish the operator's aliases, only its own additions.
@@ -73,31 +76,32 @@ async fn other_stacks_see_only_owned_names_and_those_that_an_admin_added() {
     let web = root.store.view().resolve::<Service>("shop_web").unwrap().clone();
     assert_eq!(visible(web), ["shop_api", "shop_web", "www"]);
 
-    make(&root, on_shared("shop_mail", "shop", &["smtp"])).await.unwrap();
+    create_service(&root, on_shared("shop_mail", "shop", &["smtp"])).await.unwrap();
     let mail = edit(&ci, "shop_mail", add("db")).await.unwrap();
     assert_eq!(visible(mail), ["shop_mail", "smtp"]);
 }
 
 #[tokio::test]
-async fn an_exported_name_is_never_shared_with_another_stack() {
+async fn exported_names_are_unique_across_stacks() {
     let (root, ci) = contexts(&["shop"]).await;
     shared_network(&root).await;
-    make(&root, on_shared("legacy", "", &["shop_cache"])).await.unwrap();
-    let error = make(&ci, on_shared("shop_web", "shop", &["shop_CACHE"])).await.unwrap_err();
+    create_service(&root, on_shared("legacy", "", &["shop_cache"])).await.unwrap();
+    let error =
+        create_service(&ci, on_shared("shop_web", "shop", &["shop_CACHE"])).await.unwrap_err();
     assert!(error.contains("shop_cache is used by service legacy"), "{error}");
-    make(&ci, on_shared("shop_web", "shop", &[])).await.unwrap();
-    let error = make(&root, on_shared("SHOP_web", "", &[])).await.unwrap_err();
+    create_service(&ci, on_shared("shop_web", "shop", &[])).await.unwrap();
+    let error = create_service(&root, on_shared("SHOP_web", "", &[])).await.unwrap_err();
     assert!(error.contains("shop_web is used by service shop_web"), "{error}");
 }
 
 #[tokio::test]
-async fn connecting_a_task_scopes_the_names_of_its_service() {
+async fn connecting_task_scopes_service_names() {
     let root = with_nodes(&[("n1", 100 << 20)]).await;
     let mut ci = ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
     ci.client = Some(ApiClient { role: ClientRole::Operator.into(), ..ApiClient::default() });
     shared_network(&root).await;
-    make(&root, service_of("shop_web", "shop")).await.unwrap();
-    live(&root).await;
+    create_service(&root, stack_service("shop_web", "shop")).await.unwrap();
+    converge(&root).await;
     let (network, task) = ("shared".to_owned(), "shop_web.1".to_owned());
     let request = ConnectTaskRequest { network, task, aliases: vec!["db".into()] };
     assert!(task::connect::connect(&ci, request).await.unwrap().task.unwrap().dns_scoped);
@@ -107,35 +111,43 @@ async fn connecting_a_task_scopes_the_names_of_its_service() {
 }
 
 #[tokio::test]
-async fn an_operator_of_all_stacks_cannot_reach_system_objects() {
+async fn unscoped_operator_cannot_access_system_objects() {
     let (root, ci) = contexts(&[]).await;
     let system = |name: &str| {
         let labels = [(stack::REGISTRY_LABEL.to_owned(), "true".to_owned())].into();
         Some(Annotations { name: name.into(), labels })
     };
     let volume = |name: &str| vec![mount::parse_csv(&format!("source={name},target=/d")).unwrap()];
-    assert!(make(&ci, spec("registry")).await.unwrap_err().contains("reserved"));
-    assert!(secret_of(&ci, "registry.pem", "").await.unwrap_err().contains("reserved"));
+    assert!(create_service(&ci, spec("registry")).await.unwrap_err().contains("reserved"));
+    assert!(create_stack_secret(&ci, "registry.pem", "").await.unwrap_err().contains("reserved"));
     let key =
         SecretSpec { annotations: system("registry.pem"), data: vec![1], ..Default::default() };
     secret::create(&root, CreateSecretRequest { spec: Some(key) }).await.unwrap();
     let mut registry = ServiceSpec { annotations: system("registry"), ..spec("registry") };
     container(&mut registry).mounts = volume("all_images");
-    let registry = make(&root, registry).await.unwrap();
+    let registry = create_service(&root, registry).await.unwrap();
 
-    let mut thief = spec("thief");
+    let mut attacker = spec("thief");
     let secret_name = "registry.pem".to_owned();
-    container(&mut thief).secrets = vec![SecretReference { secret_name, ..Default::default() }];
-    assert!(make(&ci, thief).await.unwrap_err().contains("system object"));
+    container(&mut attacker).secrets = vec![SecretReference { secret_name, ..Default::default() }];
+    assert!(create_service(&ci, attacker).await.unwrap_err().contains("system object"));
     for (stack, source) in [("", "registry"), ("", "all_images"), ("all", "all_images")] {
-        let mut thief = service_of("all_thief", stack);
-        container(&mut thief).mounts = volume(source);
-        assert!(make(&ci, thief).await.unwrap_err().contains("volume"), "{stack} {source}");
+        let mut attacker = stack_service("all_thief", stack);
+        container(&mut attacker).mounts = volume(source);
+        assert!(
+            create_service(&ci, attacker).await.unwrap_err().contains("volume"),
+            "{stack} {source}"
+        );
     }
     assert!(edit(&ci, "registry", |spec| labels(spec).clear()).await.is_err());
     assert!(edit(&ci, "registry", |spec| spec.mode = replicas(0)).await.is_err());
     let remove = RemoveServiceRequest { service: "registry".into() };
     assert!(service::remove(&ci, remove).await.is_err());
-    assert!(make(&ci, spec(id::short(&registry.id))).await.unwrap_err().contains("matches an id"));
-    make(&ci, spec("web")).await.unwrap();
+    assert!(
+        create_service(&ci, spec(id::short(&registry.id)))
+            .await
+            .unwrap_err()
+            .contains("matches an id")
+    );
+    create_service(&ci, spec("web")).await.unwrap();
 }

@@ -7,8 +7,17 @@ use swarm_raft_store::View;
 
 use super::*;
 
-const OWN: &str = "shop";
-const STACKS: &[&str] = &[OWN, OWN, OWN, OWN, "bank", "shop_db", "Shop", ""];
+const OPERATOR_STACK: &str = "shop";
+const STACKS: &[&str] = &[
+    OPERATOR_STACK,
+    OPERATOR_STACK,
+    OPERATOR_STACK,
+    OPERATOR_STACK,
+    "bank",
+    "shop_db",
+    "Shop",
+    "",
+];
 const NAMES: &[&str] = &[
     "shop_web",
     "shop_web",
@@ -49,11 +58,11 @@ type Step = (Call, &'static str, &'static str, &'static str);
 
 fn step() -> impl Strategy<Value = Step> {
     use Call::*;
-    let others = vec![CreateSecret, CreateConfig, CreateNetwork, RemoveSecret, RemoveNetwork];
+    let other_calls = vec![CreateSecret, CreateConfig, CreateNetwork, RemoveSecret, RemoveNetwork];
     let call = prop_oneof![
         3 => Just(CreateService),
         3 => select(vec![AddAlias, SetHostname, SetStack, RollBack, RemoveService]),
-        2 => select(others),
+        2 => select(other_calls),
         1 => (0..VICTIMS.len()).prop_map(Victim),
     ];
     (call, select(STACKS), select(NAMES), select(NAMES))
@@ -62,14 +71,14 @@ fn step() -> impl Strategy<Value = Step> {
 /// Sends a request. It may be denied: only its effect matters.
 async fn apply(root: &ControlContext, ci: &ControlContext, (call, stack, name, other): Step) {
     let service = |name, stack, alias| {
-        let mut spec = service_of(name, stack);
+        let mut spec = stack_service(name, stack);
         attach(&mut spec, "shared", &[alias]);
         spec
     };
-    let (annotations, reference) = (of_stack(name, stack), name.to_owned());
+    let (annotations, reference) = (stack_annotations(name, stack), name.to_owned());
     match call {
-        Call::CreateService => drop(make(ci, service(name, stack, other)).await),
-        Call::CreateSecret => drop(secret_of(ci, name, stack).await),
+        Call::CreateService => drop(create_service(ci, service(name, stack, other)).await),
+        Call::CreateSecret => drop(create_stack_secret(ci, name, stack).await),
         Call::CreateConfig => {
             let spec = Some(ConfigSpec { annotations, data: vec![1], ..Default::default() });
             drop(config::create(ci, CreateConfigRequest { spec }).await);
@@ -98,8 +107,8 @@ async fn apply(root: &ControlContext, ci: &ControlContext, (call, stack, name, o
         }
         Call::Victim(index) => {
             let (stack, name, alias) = VICTIMS[index];
-            drop(make(root, service(name, stack, alias)).await);
-            drop(secret_of(root, name, stack).await);
+            drop(create_service(root, service(name, stack, alias)).await);
+            drop(create_stack_secret(root, name, stack).await);
         }
     }
 }
@@ -114,34 +123,35 @@ fn objects<T: Stored>(view: &View) -> impl Iterator<Item = (String, String, Stri
 }
 
 fn all_objects(view: &View) -> Vec<(String, String, String, u64)> {
-    let others = objects::<Secret>(view).chain(objects::<Config>(view));
-    objects::<Service>(view).chain(objects::<Network>(view)).chain(others).collect()
+    let files = objects::<Secret>(view).chain(objects::<Config>(view));
+    objects::<Service>(view).chain(objects::<Network>(view)).chain(files).collect()
 }
 
 async fn run(steps: Vec<Step>) {
-    let (root, ci) = contexts(&[OWN]).await;
+    let (root, ci) = contexts(&[OPERATOR_STACK]).await;
     shared_network(&root).await;
     for step in steps {
         let before = all_objects(&root.store.view());
         apply(&root, &ci, step).await;
         let view = root.store.view();
-        let (own, foreign): (Vec<_>, Vec<_>) =
-            all_objects(&view).into_iter().partition(|o| o.0 == OWN);
+        let (owned, foreign): (Vec<_>, Vec<_>) =
+            all_objects(&view).into_iter().partition(|o| o.0 == OPERATOR_STACK);
         if !matches!(step.0, Call::Victim(_)) {
-            let before: Vec<_> = before.into_iter().filter(|object| object.0 != OWN).collect();
+            let before: Vec<_> =
+                before.into_iter().filter(|object| object.0 != OPERATOR_STACK).collect();
             assert_eq!(before, foreign, "{step:?} changed another stack");
         }
         let has_nested = foreign.iter().any(|object| object.0 == "shop_db");
-        let is_own =
+        let is_owned =
             |name: &str| name.starts_with("shop_") && !(has_nested && name.starts_with("shop_db_"));
-        assert!(own.iter().all(|object| is_own(&object.1)), "{step:?}: {own:?}");
+        assert!(owned.iter().all(|object| is_owned(&object.1)), "{step:?}: {owned:?}");
 
-        let is_attacker = |s: &&Service| own.iter().any(|object| object.2 == s.id);
+        let is_attacker = |s: &&Service| owned.iter().any(|object| object.2 == s.id);
         let (attackers, victims): (Vec<_>, Vec<_>) = view.all::<Service>().partition(is_attacker);
-        let taken: Vec<String> =
+        let victim_names: Vec<String> =
             victims.into_iter().flat_map(|s| visible_names(&view, s)).collect();
         for name in attackers.into_iter().flat_map(|service| visible_names(&view, service)) {
-            assert!(is_own(&name) && !taken.contains(&name), "{step:?} exports {name}");
+            assert!(is_owned(&name) && !victim_names.contains(&name), "{step:?} exports {name}");
         }
     }
 }
@@ -150,7 +160,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn no_operator_calls_change_what_another_stacks_name_resolves_to(
+    fn operator_cannot_affect_other_stack_names(
         steps in proptest::collection::vec(step(), 1..30),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

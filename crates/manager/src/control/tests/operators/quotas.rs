@@ -11,7 +11,7 @@ async fn set(root: &ControlContext, stack: &str, resource: Resource, limit: u64)
 }
 
 fn scaled(name: &str, stack: &str, count: u64) -> ServiceSpec {
-    ServiceSpec { mode: replicas(count), ..service_of(name, stack) }
+    ServiceSpec { mode: replicas(count), ..stack_service(name, stack) }
 }
 
 fn assert_exceeds<T: std::fmt::Debug>(result: Result<T, String>, resource: &str) {
@@ -20,10 +20,10 @@ fn assert_exceeds<T: std::fmt::Debug>(result: Result<T, String>, resource: &str)
 }
 
 #[tokio::test]
-async fn the_default_quota_limits_operators_but_not_admins() {
+async fn default_quota_limits_operators_but_not_admins() {
     let (root, ci) = contexts(&["shop"]).await;
-    assert_exceeds(make(&ci, scaled("shop_web", "shop", 1_000_000)).await, "replicas");
-    make(&root, scaled("shop_web", "shop", 2000)).await.unwrap();
+    assert_exceeds(create_service(&ci, scaled("shop_web", "shop", 1_000_000)).await, "replicas");
+    create_service(&root, scaled("shop_web", "shop", 2000)).await.unwrap();
     // Reducing usage is allowed even while the stack stays above its quota.
     edit(&ci, "shop_web", |spec| spec.mode = replicas(1500)).await.unwrap();
     assert_exceeds(roll_back(&ci, "shop_web").await, "replicas");
@@ -42,8 +42,8 @@ async fn every_mode_counts_its_largest_number_of_tasks() {
     for id in ["n1", "n2", "n3"] {
         root.write(|tx| Ok(tx.create(Node { id: id.into(), ..Node::default() })?)).await.unwrap();
     }
-    make(&ci, scaled("shop_web", "shop", 1)).await.unwrap();
-    let base = || service_of("shop_more", "shop");
+    create_service(&ci, scaled("shop_web", "shop", 1)).await.unwrap();
+    let base = || stack_service("shop_more", "shop");
     let job = ReplicatedJobMode { max_concurrent: 1, total_completions: 3 };
     let autoscale = Some(Autoscale { min: 1, max: 3, cpu_percent: 50, cooldown: None });
     for spec in [
@@ -53,26 +53,26 @@ async fn every_mode_counts_its_largest_number_of_tasks() {
         ServiceSpec { mode: Some(Mode::GlobalJob(GlobalJobMode {})), ..base() },
         ServiceSpec { mode: Some(Mode::ReplicatedJob(job)), ..base() },
     ] {
-        assert_exceeds(make(&ci, spec).await, "replicas 4, limit 3");
+        assert_exceeds(create_service(&ci, spec).await, "replicas 4, limit 3");
     }
 }
 
 #[tokio::test]
-async fn a_pending_automatic_rollback_keeps_its_share() {
+async fn pending_automatic_rollback_counts_toward_quota() {
     let (root, ci) = contexts(&["shop"]).await;
     set(&root, "shop", Resource::Replicas, 3).await;
-    make(&ci, scaled("shop_web", "shop", 3)).await.unwrap();
+    create_service(&ci, scaled("shop_web", "shop", 3)).await.unwrap();
     let failing = |spec: &mut ServiceSpec| {
         spec.mode = replicas(1);
         spec.update.as_mut().unwrap().set_failure_action(FailureAction::FailureRollback);
         container(spec).args = vec!["false".into()];
     };
     edit(&ci, "shop_web", failing).await.unwrap();
-    assert_exceeds(make(&ci, scaled("shop_api", "shop", 2)).await, "replicas");
+    assert_exceeds(create_service(&ci, scaled("shop_api", "shop", 2)).await, "replicas");
 }
 
 #[tokio::test]
-async fn a_cpu_or_memory_quota_requires_limits_and_sums_them() {
+async fn resource_quota_requires_and_sums_limits() {
     let (root, ci) = contexts(&["shop"]).await;
     set(&root, "", Resource::Memory, 1 << 30).await;
     set(&root, "shop", Resource::Cpu, 2_000_000_000).await;
@@ -82,11 +82,11 @@ async fn a_cpu_or_memory_quota_requires_limits_and_sums_them() {
         spec.task.as_mut().unwrap().resources.get_or_insert_default().limits = limits;
         spec
     };
-    let error = make(&ci, limited(1_000_000_000, 0)).await.unwrap_err();
+    let error = create_service(&ci, limited(1_000_000_000, 0)).await.unwrap_err();
     assert!(error.ends_with("set a limit for memory on each service"), "{error}");
-    assert_exceeds(make(&ci, limited(1_500_000_000, 1 << 29)).await, "cpus 3, limit 2");
-    assert_exceeds(make(&ci, limited(1_000_000_000, i64::MAX)).await, "memory");
-    make(&ci, limited(1_000_000_000, 1 << 29)).await.unwrap();
+    assert_exceeds(create_service(&ci, limited(1_500_000_000, 1 << 29)).await, "cpus 3, limit 2");
+    assert_exceeds(create_service(&ci, limited(1_000_000_000, i64::MAX)).await, "memory");
+    create_service(&ci, limited(1_000_000_000, 1 << 29)).await.unwrap();
 }
 
 #[tokio::test]
@@ -94,21 +94,21 @@ async fn objects_and_their_copies_in_tasks_are_limited() {
     let (root, ci) = contexts(&["shop"]).await;
     let mut large = scaled("shop_web", "shop", 400);
     labels(&mut large).insert("large".into(), "x".repeat(500 << 10));
-    assert_exceeds(make(&ci, large).await, "size");
+    assert_exceeds(create_service(&ci, large).await, "size");
     set(&root, "shop", Resource::Objects, 1).await;
-    secret_of(&ci, "shop_one", "shop").await.unwrap();
-    assert_exceeds(secret_of(&ci, "shop_two", "shop").await, "objects 2, limit 1");
+    create_stack_secret(&ci, "shop_one", "shop").await.unwrap();
+    assert_exceeds(create_stack_secret(&ci, "shop_two", "shop").await, "objects 2, limit 1");
 }
 
 #[tokio::test]
-async fn invented_stacks_share_one_quota() {
+async fn unassigned_stacks_share_one_quota() {
     let (root, ci) = contexts(&[]).await;
     set(&root, "", Resource::Replicas, 3).await;
-    make(&ci, scaled("one_web", "one", 2)).await.unwrap();
-    assert_exceeds(make(&ci, scaled("two_web", "two", 2)).await, "replicas");
-    assert_exceeds(make(&ci, scaled("web", "", 2)).await, "replicas");
+    create_service(&ci, scaled("one_web", "one", 2)).await.unwrap();
+    assert_exceeds(create_service(&ci, scaled("two_web", "two", 2)).await, "replicas");
+    assert_exceeds(create_service(&ci, scaled("web", "", 2)).await, "replicas");
     set(&root, "two", Resource::Objects, 10).await;
-    make(&ci, scaled("two_web", "two", 2)).await.unwrap();
+    create_service(&ci, scaled("two_web", "two", 2)).await.unwrap();
 }
 
 /// Creates a running task of `service` on the node `n1`.
@@ -133,40 +133,40 @@ fn limit_memory(spec: &mut ServiceSpec, mebibytes: i64) {
 }
 
 #[tokio::test]
-async fn tasks_that_an_update_has_not_replaced_keep_their_share() {
+async fn outdated_tasks_count_toward_quota() {
     let (root, ci) = contexts(&["shop"]).await;
     set(&root, "shop", Resource::Memory, 100 << 20).await;
     let (mut web, mut api) = (scaled("shop_web", "shop", 1), scaled("shop_api", "shop", 1));
     limit_memory(&mut web, 90);
     limit_memory(&mut api, 90);
-    let web = make(&ci, web).await.unwrap();
+    let web = create_service(&ci, web).await.unwrap();
     run_task(&root, &web, "t1", TaskState::Running).await;
     edit(&ci, "shop_web", |spec| limit_memory(spec, 5)).await.unwrap();
-    assert_exceeds(make(&ci, api.clone()).await, "memory");
+    assert_exceeds(create_service(&ci, api.clone()).await, "memory");
     root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
-    make(&ci, api).await.unwrap();
+    create_service(&ci, api).await.unwrap();
 }
 
 #[tokio::test]
-async fn tasks_with_a_long_grace_period_count_until_they_exit() {
+async fn long_grace_period_tasks_count_until_exit() {
     let (root, ci) = contexts(&["shop"]).await;
     set(&root, "shop", Resource::Replicas, 1).await;
     root.write(|tx| Ok(tx.create(Node { id: "n1".into(), ..Node::default() })?)).await.unwrap();
     let mut web = scaled("shop_web", "shop", 1);
     container(&mut web).stop_grace_period = Some(time::to_proto(Duration::from_secs(86_400)));
-    let web = make(&ci, web).await.unwrap();
+    let web = create_service(&ci, web).await.unwrap();
     run_task(&root, &web, "t1", TaskState::Shutdown).await;
     let restart = |spec: &mut ServiceSpec| spec.task.as_mut().unwrap().force_update += 1;
     assert_exceeds(edit(&ci, "shop_web", restart).await, "replicas");
     edit(&ci, "shop_web", |spec| spec.mode = replicas(0)).await.unwrap();
-    assert_exceeds(make(&ci, scaled("shop_api", "shop", 1)).await, "replicas");
+    assert_exceeds(create_service(&ci, scaled("shop_api", "shop", 1)).await, "replicas");
     root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
-    make(&ci, scaled("shop_api", "shop", 1)).await.unwrap();
+    create_service(&ci, scaled("shop_api", "shop", 1)).await.unwrap();
 }
 
 /// Comparing every volume with every other one would take minutes.
 #[tokio::test]
-async fn the_work_of_one_transaction_is_bounded() {
+async fn bounds_work_per_transaction() {
     let (_, ci) = contexts(&["shop"]).await;
     let with_volumes = |number: usize| {
         let mut spec = scaled(&format!("shop_{number}"), "shop", 0);
@@ -176,9 +176,9 @@ async fn the_work_of_one_transaction_is_bounded() {
         container(&mut spec).mounts = (0..1000).map(volume).collect();
         CreateServiceRequest { spec: Some(spec), registry_auth: None }
     };
-    let change = async |created, updated| {
-        let request = ChangeServicesRequest { created, updated, removed: Vec::new() };
-        service::change(&ci, request).await.map(drop).map_err(|error| error.to_string())
+    let change = async |creations, updates| {
+        let request = BatchUpdateServicesRequest { creations, updates, removals: Vec::new() };
+        service::batch_update(&ci, request).await.map(drop).map_err(|error| error.to_string())
     };
     let error = change((0..21).map(with_volumes).collect(), Vec::new()).await.unwrap_err();
     assert!(error.contains("deploy fewer services at once"), "{error}");
@@ -192,12 +192,12 @@ async fn the_work_of_one_transaction_is_bounded() {
 }
 
 #[tokio::test]
-async fn explicit_subnets_cannot_use_up_the_address_pool() {
+async fn explicit_subnets_cannot_exhaust_address_pool() {
     let (root, ci) = contexts(&["shop"]).await;
     let request = |name: &str, numbers: std::ops::Range<u8>| {
         let config =
             |number| IpamConfig { subnet: format!("10.{number}.0.0/16"), ..Default::default() };
-        let (annotations, ipam) = (of_stack(name, "shop"), numbers.map(config).collect());
+        let (annotations, ipam) = (stack_annotations(name, "shop"), numbers.map(config).collect());
         CreateNetworkRequest { spec: Some(NetworkSpec { annotations, ipam, ..Default::default() }) }
     };
     network::create(&ci, request("shop_a", 1..9)).await.unwrap();

@@ -24,14 +24,14 @@ enum Message {
     Heartbeat(NodeDescription, usize),
     /// The status of a node's task, with the container ID of a node's task.
     Status(usize, usize, TaskState),
-    Attach(Vec<Guest>),
+    Attach(Vec<ContainerAttachment>),
     Applied(u64),
 }
 
 fn description() -> impl Strategy<Value = NodeDescription> {
     let addresses = (select(ADDRESSES), select(ADDRESSES), select(ADDRESSES));
     (select(NAMES), addresses, vec(select(PORTS), 1..3), any::<u32>(), 0..2u32).prop_map(
-        |(hostname, (data_path, listen, key_of), ports, number, level)| NodeDescription {
+        |(hostname, (data_path, listen, key_of), ports, number, feature_level)| NodeDescription {
             listen_addr: format!("{listen}:{}", ports[0]),
             tunnel_keys: honest("", key_of).tunnel_keys,
             client_ports: ports.clone(),
@@ -39,20 +39,22 @@ fn description() -> impl Strategy<Value = NodeDescription> {
             host_routes: vec!["10.0.0.0/9".into()],
             data_path_mtu: number,
             resources: Some(Resources { nano_cpus: number.into(), ..Resources::default() }),
-            level,
+            feature_level,
             ..honest(hostname, data_path)
         },
     )
 }
 
-fn attachments() -> impl Strategy<Value = Vec<Guest>> {
-    let one = (select(NAMES), vec(select(NAMES), 0..2), select(NETWORKS), 0..30u8, 0..40usize);
-    let one = one.prop_map(|(name, aliases, network, host, number)| Guest {
-        aliases: aliases.into_iter().map(str::to_owned).collect(),
-        address: if host < 12 { format!("10.0.1.{host}") } else { String::new() },
-        ..container(number, name, network)
-    });
-    vec(one, 0..40)
+fn attachments() -> impl Strategy<Value = Vec<ContainerAttachment>> {
+    let attachment =
+        (select(NAMES), vec(select(NAMES), 0..2), select(NETWORKS), 0..30u8, 0..40usize);
+    let attachment =
+        attachment.prop_map(|(name, aliases, network, host, number)| ContainerAttachment {
+            aliases: aliases.into_iter().map(str::to_owned).collect(),
+            address: if host < 12 { format!("10.0.1.{host}") } else { String::new() },
+            ..container(number, name, network)
+        });
+    vec(attachment, 0..40)
 }
 
 fn message() -> impl Strategy<Value = Message> {
@@ -69,7 +71,7 @@ fn message() -> impl Strategy<Value = Message> {
 
 /// Everything that the attacker must not change.
 #[derive(Debug, PartialEq)]
-struct Others {
+struct ProtectedState {
     nodes: Vec<Node>,
     tasks: Vec<Task>,
     assignments: Vec<BTreeMap<Key, Assignment>>,
@@ -99,23 +101,24 @@ impl Fixture {
                     usage: Some(UsageSample::default()),
                     ..HeartbeatRequest::default()
                 };
-                let _ = dispatcher.heartbeat(from(ATTACKER, heartbeat)).await;
+                let _ = dispatcher.heartbeat(request_from(ATTACKER, heartbeat)).await;
             }
             Message::Status(task, container, state) => {
                 let [task, container] = [task, container].map(|node| self.task_of(NODES[node].0));
                 let mut update = running_as(&task, container_id(&container));
                 update.status.as_mut().unwrap().set_state(state);
-                self.term.tell(&self.agents[0], vec![update]).await.unwrap();
+                self.term.send_updates(&self.agents[0], vec![update]).await.unwrap();
             }
-            Message::Attach(guests) => drop(self.attach(ATTACKER, guests).await),
+            Message::Attach(attachments) => drop(self.attach(ATTACKER, attachments).await),
             Message::Applied(version) => {
-                let request = from(ATTACKER, NetworksAppliedRequest { session_id, version });
+                let request =
+                    request_from(ATTACKER, NetworksAppliedRequest { session_id, version });
                 dispatcher.networks_applied(request).await.unwrap();
             }
         }
     }
 
-    fn others(&self) -> Others {
+    fn protected_state(&self) -> ProtectedState {
         let (view, ids) = (self.world.store.view(), [MANAGER, VICTIM]);
         let tasks: Vec<Task> = ids.iter().flat_map(|id| view.tasks_of_node(id)).cloned().collect();
         let node =
@@ -126,21 +129,27 @@ impl Fixture {
         let resolved = references.map(|reference| self.exec_target(&reference));
         let resolved = resolved.chain(["m1", "w1", "victim0", VICTIM].map(node)).collect();
         let assignments = ids.map(|id| without_attacker(assignments_of(&view, id))).into();
-        Others { nodes: ids.map(|id| self.world.get_node(id)).into(), tasks, assignments, resolved }
+        ProtectedState {
+            nodes: ids.map(|id| self.world.get_node(id)).into(),
+            tasks,
+            assignments,
+            resolved,
+        }
     }
 
     /// Checks the DNS names that the victim receives for the attacker's containers.
     fn check_attacker_names(&self) {
         let view = self.world.store.view();
-        let victim_claim = self.world.get_node(VICTIM).guests[0].claimed_at;
-        let mut own: Vec<String> = vec!["w2".into(), ATTACKER.into()];
-        own.extend(view.tasks_of_node(ATTACKER).map(|t| id::short(&container_id(&t.id)).into()));
+        let victim_claim = self.world.get_node(VICTIM).container_attachments[0].claimed_at;
+        let mut allowed: Vec<String> = vec!["w2".into(), ATTACKER.into()];
+        allowed
+            .extend(view.tasks_of_node(ATTACKER).map(|t| id::short(&container_id(&t.id)).into()));
         for assignment in assignments_of(&view, VICTIM).into_values() {
             let Some(Item::Endpoint(endpoint)) = assignment.item else { continue };
             for backend in endpoint.backends.iter().filter(|backend| backend.node_id == ATTACKER) {
                 let is_harmless = |name: &String| match endpoint.service_name.as_str() {
                     "" => !name.contains('.') && backend.claimed_at > victim_claim,
-                    _ => own.contains(name),
+                    _ => allowed.contains(name),
                 };
                 assert!(backend.names.iter().all(is_harmless), "{backend:?}");
             }
@@ -161,31 +170,31 @@ fn without_attacker(mut assignments: BTreeMap<Key, Assignment>) -> BTreeMap<Key,
 async fn run(messages: Vec<Message>) {
     let mut fixture = Fixture::new().await;
     fixture.attach(VICTIM, vec![container(99, "db", "app")]).await;
-    fixture.world.rest();
-    let before = fixture.others();
+    fixture.world.run_passes();
+    let before = fixture.protected_state();
     assert!(before.resolved.iter().all(Result::is_ok), "{:?}", before.resolved);
     for message in messages {
         fixture.send(message).await;
         // Descriptions in heartbeats are stored at most once a second.
-        seconds(1.0).await;
+        sleep_secs(1.0).await;
         for agent in &fixture.agents {
-            fixture.term.beat(agent).await.unwrap();
+            fixture.term.heartbeat(agent).await.unwrap();
         }
         fixture.world.now += 1_000_000_000;
-        fixture.world.rest();
-        assert_eq!(fixture.others(), before);
+        fixture.world.run_passes();
+        assert_eq!(fixture.protected_state(), before);
         fixture.check_attacker_names();
     }
     fixture.publish(8081).await.unwrap();
     let response = fixture.attach(MANAGER, vec![container(98, "late", "fixed")]).await;
-    assert_eq!(response.refused, []);
+    assert_eq!(response.rejected, []);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn no_worker_message_changes_another_node_s_state(messages in vec(message(), 1..12)) {
+    fn worker_messages_cannot_change_other_nodes(messages in vec(message(), 1..12)) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap().block_on(run(messages));
     }

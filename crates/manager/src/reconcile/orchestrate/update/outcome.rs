@@ -6,42 +6,42 @@ use swarm_api::time::{from_nanos, nanos, or_default, to_nanos};
 use swarm_api::{FailureAction, Task, TaskState, UpdateState, defaults};
 
 use super::slot::SlotUpdate;
-use super::status::{fallback, set_status};
+use super::status::{set_status, stop_first_suffix};
 use super::{Update, running_since};
 use crate::reconcile::orchestrate::reference;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
 use crate::reconcile::revision;
-use crate::reconcile::slot::{died_by_itself, status_at};
+use crate::reconcile::slot::{self_terminated, status_at};
 
 impl Update<'_> {
     /// All is done but what cannot be.
     pub fn pause(&self, pass: &mut Pass<'_>, slot: &str) {
-        let (state, what) = if self.rolling_back {
+        let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackPaused, "rollback")
         } else {
             (UpdateState::UpdatePaused, "update")
         };
         let message = format!(
-            "{what} paused: the new task of {slot} failed, and its restart policy has it not tried \
+            "{operation} paused: the new task of {slot} failed, and its restart policy has it not tried \
              again; the old one goes on"
         );
         set_status(pass, self.service.clone(), state, &message);
     }
 
     pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wake: &mut Wake) {
-        let running = slots.iter().flat_map(|s| &s.made).filter(|t| !t.is_terminal());
+        let running = slots.iter().flat_map(|s| &s.created).filter(|t| !t.is_terminal());
         let last = running.map(running_since).max().unwrap_or(self.started_at);
         let done_at = last.saturating_add(nanos(self.monitor()));
         if done_at > pass.now {
             return wake.at(done_at);
         }
-        let (state, what) = if self.rolling_back {
+        let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackCompleted, "rollback")
         } else {
             (UpdateState::UpdateCompleted, "update")
         };
-        let message = format!("{what} completed{}", fallback(pass, self.service));
+        let message = format!("{operation} completed{}", stop_first_suffix(pass, self.service));
         set_status(pass, self.service.clone(), state, &message);
     }
 
@@ -55,8 +55,8 @@ impl Update<'_> {
             return None;
         }
         let failed: Vec<&Task> =
-            slots.iter().flat_map(|s| &s.made).filter(|t| self.failed(t)).collect();
-        let total = slots.iter().filter(|s| s.is_dirty || !s.made.is_empty()).count().max(1);
+            slots.iter().flat_map(|s| &s.created).filter(|t| self.is_failure(t)).collect();
+        let total = slots.iter().filter(|s| s.is_dirty || !s.created.is_empty()).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "a ratio of counts far below 2^24")]
         let ratio = failed.len() as f32 / total as f32;
         let too_many = ratio > self.config.max_failure_ratio;
@@ -64,23 +64,25 @@ impl Update<'_> {
     }
 
     /// Ended by itself before it ran, or soon after.
-    fn failed(&self, task: &Task) -> bool {
-        let soon = || match task.running_since.as_ref() {
+    fn is_failure(&self, task: &Task) -> bool {
+        let within_monitor = || match task.running_since.as_ref() {
             None => true,
-            Some(ran) => status_at(task).saturating_sub(to_nanos(ran)) <= nanos(self.monitor()),
+            Some(started_at) => {
+                status_at(task).saturating_sub(to_nanos(started_at)) <= nanos(self.monitor())
+            }
         };
-        died_by_itself(task) && (task.state() == TaskState::Rejected || soon())
+        self_terminated(task) && (task.state() == TaskState::Rejected || within_monitor())
     }
 
     pub fn fail(&self, pass: &mut Pass<'_>, task_id: &str) {
-        let what = if self.rolling_back { "rollback" } else { "update" };
-        let why = format!("due to failure or early termination of task {task_id}");
+        let operation = if self.rolling_back { "rollback" } else { "update" };
+        let reason = format!("due to failure or early termination of task {task_id}");
         let rolls_back =
             !self.rolling_back && self.config.failure_action() == FailureAction::FailureRollback;
         let mut service = self.service.clone();
         let previous = self.service.previous_spec.as_ref().filter(|_| rolls_back);
-        if let Some(gone) = previous.and_then(|spec| reference::missing(pass, spec)) {
-            let message = format!("update paused {why}; it cannot be rolled back: {gone}");
+        if let Some(missing) = previous.and_then(|spec| reference::find_missing(pass, spec)) {
+            let message = format!("update paused {reason}; it cannot be rolled back: {missing}");
             return set_status(pass, service, UpdateState::UpdatePaused, &message);
         }
         if let Some(previous) = service.previous_spec.take_if(|_| rolls_back) {
@@ -88,12 +90,12 @@ impl Update<'_> {
             // It has been tried and is not to be gone back to.
             service.previous_spec = None;
             service.spec_version = std::mem::take(&mut service.previous_spec_version);
-            service.released_version = Some(service.spec_version);
-            let message = format!("update rolled back {why}");
+            service.dependencies_met_version = Some(service.spec_version);
+            let message = format!("update rolled back {reason}");
             return set_status(pass, service, UpdateState::RollbackStarted, &message);
         }
         let state =
             if self.rolling_back { UpdateState::RollbackPaused } else { UpdateState::UpdatePaused };
-        set_status(pass, service, state, &format!("{what} paused {why}"));
+        set_status(pass, service, state, &format!("{operation} paused {reason}"));
     }
 }

@@ -5,7 +5,7 @@ use swarm_api::{Node, Service, Task, TaskState};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::restart_policy::should_restart;
 use crate::reconcile::slot::up_to_date::matches_spec;
-use crate::reconcile::slot::{Slot, died_by_itself, slots};
+use crate::reconcile::slot::{Slot, self_terminated, slots};
 
 /// One slot as an update sees it.
 pub struct SlotUpdate {
@@ -17,19 +17,19 @@ pub struct SlotUpdate {
     /// Out of date, and nothing up to date is there yet.
     pub is_dirty: bool,
     /// Its tasks made by this update, oldest first.
-    pub made: Vec<Task>,
+    pub created: Vec<Task>,
 }
 
 impl SlotUpdate {
     /// Its new task failed, and no other one is to come. The old one may go on.
-    pub fn is_given_up(&self) -> bool {
-        let failed = self.made.last().filter(|t| died_by_itself(t));
-        !self.old.is_empty() && failed.is_some_and(|t| !should_restart(t, &self.made))
+    pub fn is_abandoned(&self) -> bool {
+        let failed = self.created.last().filter(|t| self_terminated(t));
+        !self.old.is_empty() && failed.is_some_and(|t| !should_restart(t, &self.created))
     }
 }
 
 /// The slots of the service; those of a global service on nodes that are down are left out.
-pub fn slots_of(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
+pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
     let global = service.is_global();
     let unreachable = |slot: &Slot| global && pass.node(&slot.node_id).is_none_or(Node::is_down);
     let all = slots(pass, &service.id).into_iter();
@@ -45,20 +45,20 @@ fn slot_update(
     slot: Slot,
     tasks: &[&Task],
 ) -> Option<SlotUpdate> {
-    let kept = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
-    let tasks: Vec<&Task> = kept.copied().collect();
+    let retained = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
+    let tasks: Vec<&Task> = retained.copied().collect();
     let last = tasks.last()?;
-    let wanted = tasks.iter().filter(|t| t.is_wanted());
-    let (new, old): (Vec<&Task>, Vec<&Task>) = wanted.partition(|t| matches_spec(pass, service, t));
+    let active = tasks.iter().filter(|t| t.should_run());
+    let (new, old): (Vec<&Task>, Vec<&Task>) = active.partition(|t| matches_spec(pass, service, t));
     let is_dirty = new.is_empty() && (!old.is_empty() || !matches_spec(pass, service, last));
-    let made = tasks
+    let created = tasks
         .iter()
         .filter(|t| t.spec_version == service.spec_version && pass.age_rank(t) > started_index);
     let owned = |tasks: Vec<&Task>| tasks.into_iter().cloned().collect();
     Some(SlotUpdate {
         slot,
         is_dirty,
-        made: owned(made.copied().collect()),
+        created: owned(created.copied().collect()),
         old: owned(old),
         new: owned(new),
     })

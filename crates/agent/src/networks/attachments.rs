@@ -1,0 +1,107 @@
+//! What guests need of the node's networks: that they are up, and their names in the guests' own resolver.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use swarm_api::NetworkAssignment;
+use swarm_dns::ZoneChange;
+
+use super::dns::zone::{NetworkRecords, ZoneUpdate};
+use super::{LastApplied, Networks, NetworksError};
+use crate::assignment::Assignments;
+
+impl Networks {
+    /// Waits until a network is up here, with a guest's address in it.
+    pub(crate) async fn wait_ready(
+        &self,
+        id: &str,
+        address: Ipv4Addr,
+    ) -> Result<(), NetworksError> {
+        // The guests' resolver may not have its names.
+        self.shared.reapply.notify_one();
+        self.shared.refs.wait_ready(&[(id.to_owned(), address)]).await
+    }
+
+    /// Gives the guests' resolver the names of a network while there are guests in it: all of them at first, then `update`.
+    pub(super) async fn sync_attachment_zone(
+        &self,
+        set: &Assignments,
+        network: &Arc<NetworkAssignment>,
+        update: &ZoneUpdate,
+        last: &mut LastApplied,
+    ) {
+        let (id, attachments) = (&network.id, &self.shared.attachments);
+        if !attachments.uses_network(id) {
+            return self.remove_attachment_zone(id, last).await;
+        }
+        let Some(resolver) = attachments.resolver() else { return };
+        let is_new = last.attachment_zones.insert(id.clone());
+        let result = match update {
+            _ if is_new => {
+                let (_, zone) = NetworkRecords::new(set, network, &self.shared.node_id);
+                resolver.set_zone(id, zone).await
+            }
+            ZoneUpdate::Full(zone) => resolver.set_zone(id, zone.clone()).await,
+            ZoneUpdate::Change(change) if *change == ZoneChange::default() => Ok(()),
+            ZoneUpdate::Change(change) => resolver.change_zone(id, change.clone()).await,
+        };
+        match result {
+            Ok(()) => attachments.set_dns_ready(id, true),
+            Err(error) => {
+                // Next time it gets all of them.
+                last.attachment_zones.remove(id);
+                log_update_error(id, &error);
+            }
+        }
+    }
+
+    /// Takes the names of a network from the guests' resolver.
+    pub(super) async fn remove_attachment_zone(&self, id: &str, last: &mut LastApplied) {
+        let attachments = &self.shared.attachments;
+        if !last.attachment_zones.remove(id) {
+            return;
+        }
+        attachments.set_dns_ready(id, false);
+        if let Some(resolver) = attachments.resolver()
+            && let Err(error) = resolver.remove_zone(id).await
+        {
+            log_update_error(id, &error);
+        }
+    }
+}
+
+fn log_update_error(network: &str, error: &io::Error) {
+    tracing::warn!(network, %error, "could not update the names of a network for guests");
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{Backend, EndpointAssignment};
+
+    use super::*;
+    use crate::networks::plan::tests::fixture;
+
+    #[test]
+    fn service_names_take_precedence_over_attachment_names() {
+        let (mut set, network) = fixture();
+        let backend = Backend {
+            task_name: "db".into(),
+            address: "10.0.1.9".into(),
+            names: vec!["db".into(), "web".into(), "c0ffeec0ffee".into()],
+            ready: true,
+            ..Backend::default()
+        };
+        let (id, network_id) = (format!("n2/{}", network.id), network.id.clone());
+        let backends = vec![backend];
+        let endpoint = EndpointAssignment { network_id, backends, ..Default::default() };
+        set.endpoints.insert(id, endpoint.into());
+        let (_, zone) = NetworkRecords::new(&set, &Arc::new(network), "n1");
+        let address = "10.0.1.9".parse().unwrap();
+        for name in ["db", "c0ffeec0ffee"] {
+            assert_eq!(zone.attached(name).unwrap().addresses, [address], "{name}");
+        }
+        assert!(!zone.addresses("web").unwrap().contains(&address));
+        assert_eq!(zone.reverse_lookup(address), Some("db"));
+    }
+}

@@ -1,0 +1,177 @@
+//! Name resolution for containers: the names of each network, and for each task a resolver at 127.0.0.11 in its sandbox.
+
+pub(super) mod zone;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+
+use swarm_api::{DnsConfig, NetworkAssignment};
+use swarm_dns::protocol::WorkerSpec;
+use swarm_dns::proxy_protocol::Relay;
+use swarm_dns::resolv_conf::DnsOverrides;
+use swarm_dns::{Scope, ZoneChange};
+
+use self::zone::ZoneUpdate;
+use super::{LastApplied, Networks, NetworksError, SandboxSpec};
+use crate::assignment::Assignments;
+
+/// What the service asks for instead of the host's settings.
+pub(crate) fn dns_overrides(dns: &DnsConfig) -> DnsOverrides {
+    let DnsConfig { nameservers, search, options } = dns.clone();
+    DnsOverrides { nameservers, search, options }
+}
+
+/// What a task decides of how its names are resolved.
+#[derive(Debug, Clone)]
+pub(super) struct DnsSettings {
+    networks: Vec<String>,
+    /// Whether the task has an address in the node's local network, which leads out.
+    has_local: bool,
+    stack: String,
+    dns: DnsConfig,
+}
+
+impl DnsSettings {
+    pub(super) fn from_spec(spec: &SandboxSpec, has_local: bool) -> Self {
+        let networks = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
+        Self { networks, has_local, stack: spec.stack.clone(), dns: spec.dns.clone() }
+    }
+}
+
+impl Networks {
+    /// Gives the resolver the names of a network: all of them at first, then those that have changed.
+    pub(super) async fn apply_dns_records(
+        &self,
+        set: &Assignments,
+        network: &Arc<NetworkAssignment>,
+        last: &mut LastApplied,
+    ) -> io::Result<()> {
+        let (id, node_id) = (&network.id, &self.shared.node_id);
+        let update = match last.dns_records.get_mut(id) {
+            Some(names) => names.update(set, network, node_id),
+            None => {
+                let (names, zone) = zone::NetworkRecords::new(set, network, node_id);
+                last.dns_records.insert(id.clone(), names);
+                ZoneUpdate::Full(zone)
+            }
+        };
+        self.sync_attachment_zone(set, network, &update, last).await;
+        match update {
+            ZoneUpdate::Full(zone) => self.shared.resolver.set_zone(id, zone).await,
+            ZoneUpdate::Change(change) if change == ZoneChange::default() => Ok(()),
+            ZoneUpdate::Change(change) => self.shared.resolver.change_zone(id, change).await,
+        }
+    }
+
+    /// Serves 127.0.0.11 in the sandbox, unless it is served already.
+    pub(super) async fn serve_dns(
+        &self,
+        task_id: &str,
+        settings: DnsSettings,
+    ) -> Result<(), NetworksError> {
+        let scope = self.scope(&settings);
+        self.shared.dns_settings.lock().insert(task_id.to_owned(), settings);
+        self.serve(task_id, WorkerSpec::Resolver(scope)).await
+    }
+
+    /// Reads the host's resolver settings. If they have changed, running containers use the new name servers too.
+    async fn reload_host_dns(&self) {
+        self.shared.host_names.refresh().await;
+        let current = self.shared.host_names.current();
+        if std::mem::replace(&mut *self.shared.applied_host_names.lock(), current.clone())
+            == current
+        {
+            return;
+        }
+        tracing::info!("the host has other name servers or search domains now");
+        let settings = self.shared.dns_settings.lock().clone();
+        for (task, settings) in settings {
+            let work = WorkerSpec::Resolver(self.scope(&settings));
+            if let Err(error) = self.shared.resolver.update(&task, work).await {
+                tracing::warn!(%task, %error, "could not update a task's name servers");
+            }
+        }
+    }
+
+    /// Relays published ports to the task with the PROXY protocol, which tells it its clients' addresses. The pairs are the
+    /// task's own port and the published one.
+    pub(super) async fn serve_proxied(
+        &self,
+        task_id: &str,
+        attachments: &[(String, Ipv4Addr)],
+        published: &[(u16, SocketAddrV4)],
+    ) -> Result<(), NetworksError> {
+        let ingress = self.shared.ingress.lock().clone();
+        // After a restart the ingress network may not be known yet, and the ports are relayed already.
+        let Some((_, address)) = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref())
+        else {
+            return Ok(());
+        };
+        for (target, published) in published {
+            let target = SocketAddrV4::new(*address, *target);
+            self.serve(task_id, WorkerSpec::Relay(Relay { target, published: *published })).await?;
+        }
+        Ok(())
+    }
+
+    async fn serve(&self, task_id: &str, work: WorkerSpec) -> Result<(), NetworksError> {
+        let resolver = &self.shared.resolver;
+        if !resolver.serve(task_id, work.clone()).await.map_err(NetworksError::Dns)? {
+            self.open_sockets(task_id, &work).await?;
+        }
+        Ok(())
+    }
+
+    /// Opens the sockets for `work` in the task's network namespace, and hands them to the resolver.
+    async fn open_sockets(&self, task_id: &str, work: &WorkerSpec) -> Result<(), NetworksError> {
+        let sockets = match work {
+            WorkerSpec::Resolver(_) => {
+                let (udp, tcp) = self.shared.net.resolver_sockets(task_id).await?;
+                [udp.into(), tcp.into()]
+            }
+            WorkerSpec::Relay(relay) => self.shared.net.proxy_fds(task_id, relay.target).await?,
+        };
+        self.shared.resolver.set_sockets(task_id, work, sockets).await.map_err(NetworksError::Dns)
+    }
+
+    fn scope(&self, settings: &DnsSettings) -> Scope {
+        let DnsSettings { networks, has_local, stack, dns } = settings.clone();
+        let internal_networks = self.shared.internal.lock();
+        let ingress = self.shared.ingress.lock();
+        let mut non_ingress = networks.iter().filter(|id| Some(*id) != ingress.as_ref()).peekable();
+        // A container without any network has a resolver too, and must not reach the world through it.
+        let only_internal = networks.is_empty()
+            || (non_ingress.peek().is_some()
+                && non_ingress.all(|id| internal_networks.contains(id)));
+        let internal = !has_local && only_internal;
+        let host = self.shared.host_names.current();
+        let overrides = dns_overrides(&dns);
+        let ndots = host.for_container(&overrides).ndots();
+        let upstreams = host.for_host_network(&overrides).upstreams();
+        Scope { networks, stack, ndots, upstreams, internal }
+    }
+
+    /// Starts the resolver again if somebody has ended it, and opens the sockets again that single containers have lost.
+    pub(super) async fn repair_dns(&self) {
+        self.reload_host_dns().await;
+        let check = match self.shared.resolver.check().await {
+            Ok(check) => check,
+            Err(error) => {
+                return tracing::warn!(
+                    %error,
+                    "could not repair the containers' resolver, trying again soon"
+                );
+            }
+        };
+        if check.restarted {
+            self.shared.repairs.record_resolver("of all tasks");
+        }
+        for (task, work) in check.without_sockets {
+            match self.open_sockets(&task, &work).await {
+                Ok(()) => self.shared.repairs.record_resolver(&format!("of task {task}")),
+                Err(error) => tracing::warn!(task, %error, "could not repair a task's resolver"),
+            }
+        }
+    }
+}

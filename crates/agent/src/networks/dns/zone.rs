@@ -1,0 +1,377 @@
+//! Works out the names of a network from the assignments: at first all of them, later what has changed. Pure.
+//!
+//! Each service contributes records. Several services may contribute the same one, so records are counted, and a name changes
+//! only when its last record goes or its first one comes.
+
+mod visibility;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use swarm_api::{Backend, Driver, EndpointAssignment, NetworkAssignment, PortConfig, port};
+use swarm_dns::FALLBACK_STACK;
+use swarm_dns::{Claim, SrvRecord, Zone, ZoneChange, normalize_name};
+use swarm_overlay_net::Ipv6Subnet;
+
+use self::visibility::Visibility;
+use crate::assignment::Assignments;
+use crate::networks::plan;
+
+/// The names of one network as the resolver has them.
+#[derive(Debug)]
+pub struct NetworkRecords {
+    network: Arc<NetworkAssignment>,
+    ipv6: Option<Ipv6Subnet>,
+    /// By id of the endpoint, its assignment and the records that it contributes.
+    services: HashMap<String, (Arc<EndpointAssignment>, Records)>,
+    /// All records, each with the number of services that contribute it.
+    entries: HashMap<Entry, BTreeMap<Value, usize>>,
+}
+
+/// What the resolver must be sent.
+#[derive(Debug, PartialEq)]
+pub enum ZoneUpdate {
+    /// All names.
+    Full(Zone),
+    /// The names that have changed, which may be none.
+    Change(ZoneChange),
+}
+
+type Records = BTreeSet<(Entry, Value)>;
+/// Records without the stack that they are for.
+type ServiceRecords = BTreeSet<(Key, Value)>;
+
+/// The stack whose containers see the record, or an empty text for all containers; and the key.
+type Entry = (String, Key);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Key {
+    /// Name of a service or a task.
+    Name(String),
+    /// Hostname of a container. It counts if no service has the name.
+    Host(String),
+    /// Name of a removed service, or hostname of a container that is about to stop. It counts if nobody else has the name.
+    Fallback(String),
+    /// Name of an attached container. The resolver uses it only if no service or task has the name.
+    Attached(String),
+    /// An address, for reverse lookups.
+    Reverse(IpAddr),
+    /// Name of an SRV record.
+    Server(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Value {
+    /// The name exists. Without any address, the answer is empty.
+    Exists,
+    Address(IpAddr),
+    Name(String),
+    Server(SrvRecord),
+    /// Rank, node ID and address of an attached container. The best claim sorts first.
+    Claim(u64, String, IpAddr),
+}
+
+impl NetworkRecords {
+    /// Works out all names of `network` on node `own`. Later changes are worked out from the returned state.
+    pub fn new(
+        set: &Assignments,
+        network: &Arc<NetworkAssignment>,
+        local_id: &str,
+    ) -> (Self, Zone) {
+        let mut names = Self {
+            network: network.clone(),
+            ipv6: plan::ipv6_subnet(network).ok().flatten(),
+            services: HashMap::new(),
+            entries: HashMap::new(),
+        };
+        let mut zone = Zone::new(&network.name);
+        // A macvlan network has hosts that the cluster does not know, so the zone does not answer for its subnets.
+        if plan::driver(network) != Driver::Macvlan {
+            let subnets = std::iter::once(&network.subnet).chain(&network.extra_subnets);
+            let subnets = subnets.chain([&network.subnet6]);
+            subnets.filter_map(|s| s.parse().ok()).for_each(|subnet| zone.insert_subnet(subnet));
+        }
+        zone.apply(names.compute_change(set, local_id));
+        (names, zone)
+    }
+
+    /// Works out what has changed since the last call.
+    pub fn update(
+        &mut self,
+        set: &Assignments,
+        network: &Arc<NetworkAssignment>,
+        local_id: &str,
+    ) -> ZoneUpdate {
+        if Arc::ptr_eq(&self.network, network) || self.network == *network {
+            return ZoneUpdate::Change(self.compute_change(set, local_id));
+        }
+        let (names, zone) = Self::new(set, network, local_id);
+        *self = names;
+        ZoneUpdate::Full(zone)
+    }
+
+    fn compute_change(&mut self, set: &Assignments, local_id: &str) -> ZoneChange {
+        // Services that share only the ingress network do not know each other.
+        if self.network.spec.as_ref().is_some_and(|spec| spec.ingress) {
+            return ZoneChange::default();
+        }
+        let (mut modified, mut count) = (BTreeSet::new(), 0);
+        for (id, endpoint) in &set.endpoints {
+            if endpoint.network_id != self.network.id {
+                continue;
+            }
+            count += 1;
+            let existing = self.services.get(id);
+            if existing.is_some_and(|(existing, _)| Arc::ptr_eq(existing, endpoint)) {
+                continue;
+            }
+            let new = self.records(endpoint, local_id);
+            let (_, old) = self.services.remove(id).unwrap_or_default();
+            self.replace(&old, &new, &mut modified);
+            self.services.insert(id.clone(), (endpoint.clone(), new));
+        }
+        if self.services.len() > count {
+            let removed = self.services.keys().filter(|id| !set.endpoints.contains_key(*id));
+            for id in removed.cloned().collect::<Vec<_>>() {
+                let (_, old) = self.services.remove(&id).unwrap_or_default();
+                self.replace(&old, &Records::new(), &mut modified);
+            }
+        }
+        self.change_for(modified)
+    }
+
+    fn replace(&mut self, old: &Records, new: &Records, modified: &mut BTreeSet<Entry>) {
+        for (key, value) in old.difference(new) {
+            let Some(values) = self.entries.get_mut(key) else { continue };
+            if let Some(count) = values.get_mut(value).filter(|count| **count > 1) {
+                *count -= 1;
+                continue;
+            }
+            values.remove(value);
+            if values.is_empty() {
+                self.entries.remove(key);
+            }
+            modified.insert(key.clone());
+        }
+        for (key, value) in new.difference(old) {
+            let values = self.entries.entry(key.clone()).or_default();
+            *values.entry(value.clone()).or_default() += 1;
+            modified.insert(key.clone());
+        }
+    }
+
+    /// The present records of the entries that were touched.
+    fn change_for(&self, modified: BTreeSet<Entry>) -> ZoneChange {
+        let mut changes: BTreeMap<String, ZoneChange> = BTreeMap::new();
+        for entry in modified {
+            let values = self.entries.get(&entry).map(BTreeMap::keys);
+            let (stack, key) = entry;
+            let addresses = |name: &String| self.addresses(&stack, name);
+            let resolved = match &key {
+                Key::Name(name) | Key::Host(name) | Key::Fallback(name) => addresses(name),
+                Key::Attached(_) | Key::Reverse(_) | Key::Server(_) => None,
+            };
+            let change = changes.entry(stack).or_default();
+            match key {
+                Key::Name(name) | Key::Host(name) | Key::Fallback(name) => {
+                    change.names.push((name, resolved));
+                }
+                Key::Attached(name) => change.attached.push((name, values.and_then(best_claim))),
+                Key::Reverse(address) => {
+                    let name = values.and_then(|mut names| match names.next() {
+                        Some(Value::Name(name)) => Some(name.clone()),
+                        _ => None,
+                    });
+                    change.reverse.push((address, name));
+                }
+                Key::Server(name) => {
+                    let servers = values.map(|servers| {
+                        let servers = servers.filter_map(|value| match value {
+                            Value::Server(server) => Some(server.clone()),
+                            _ => None,
+                        });
+                        servers.collect()
+                    });
+                    change.servers.push((name, servers));
+                }
+            }
+        }
+        let common = changes.remove("").unwrap_or_default();
+        ZoneChange { stacks: changes.into_iter().collect(), ..common }
+    }
+
+    fn addresses(&self, stack: &str, name: &str) -> Option<Vec<IpAddr>> {
+        let lookup =
+            |key: fn(String) -> Key| self.entries.get(&(stack.to_owned(), key(name.to_owned())));
+        let values =
+            lookup(Key::Name).or_else(|| lookup(Key::Host)).or_else(|| lookup(Key::Fallback))?;
+        let addresses = values.keys().filter_map(|value| match value {
+            Value::Address(address) => Some(*address),
+            _ => None,
+        });
+        Some(addresses.collect())
+    }
+
+    /// Returns the records of a service for each audience: its own stack, all containers, and as a fallback.
+    fn records(&self, endpoint: &EndpointAssignment, local_id: &str) -> Records {
+        if endpoint.service_name.is_empty() {
+            return self.attached_records(endpoint, local_id);
+        }
+        let visibility = Visibility::new(endpoint, &self.network);
+        let mut records = Records::new();
+        let mut add = |audience: &str, is_visible: &dyn Fn(&str) -> bool| {
+            for (key, value) in self.service_records(endpoint, local_id, is_visible) {
+                // Reverse lookups are answered from the common zone only.
+                if audience.is_empty() || !matches!(key, Key::Reverse(_)) {
+                    records.insert(((audience.to_owned(), key), value));
+                }
+            }
+        };
+        add("", &|name| visibility.is_exported(name));
+        if !endpoint.stack.is_empty() {
+            add(&endpoint.stack, &|_| true);
+        }
+        if endpoint.dns_scoped {
+            add(FALLBACK_STACK, &|name| visibility.is_fallback(name));
+        }
+        records
+    }
+
+    /// Returns the records of one node's attached containers. Those of node `own` rank first, the others by age of the claim.
+    fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> Records {
+        let mut records = ServiceRecords::new();
+        for (container, address) in self.running(endpoint, local_id) {
+            self.add_reverse(&mut records, address, &container.task_name);
+            let is_local = container.node_id == local_id;
+            let rank = if is_local { 0 } else { container.claimed_at };
+            let local_names = container.local_names.iter().filter(|_| is_local);
+            for name in container.names.iter().chain(local_names) {
+                let claim = |address| Value::Claim(rank, container.node_id.clone(), address);
+                let key = Key::Attached(normalize_name(name));
+                records
+                    .extend(self.with_ipv6(address).map(|address| (key.clone(), claim(address))));
+            }
+        }
+        records.into_iter().map(|(key, value)| ((String::new(), key), value)).collect()
+    }
+
+    /// The name and the aliases of a service lead to its virtual address, or without one to the tasks that take requests. Each
+    /// task has a name of its own too. A task is found as soon as it has started, before it is ready: programs that form a
+    /// cluster wait for each other.
+    fn service_records(
+        &self,
+        endpoint: &EndpointAssignment,
+        local_id: &str,
+        is_visible: &dyn Fn(&str) -> bool,
+    ) -> ServiceRecords {
+        let mut records = ServiceRecords::new();
+        let virtual_ip: Option<IpAddr> = endpoint.virtual_ip.parse().ok();
+        let make_key: fn(String) -> Key =
+            if endpoint.pending_delete { Key::Fallback } else { Key::Name };
+        let running = self.running(endpoint, local_id);
+        let (tasks, stopping): (Vec<_>, Vec<_>) =
+            running.partition(|(task, _)| task.ready || task.starting);
+        let eligible: Vec<IpAddr> = plan::eligible_backends(tasks.iter().map(|(task, _)| *task))
+            .filter_map(|task| task.address.parse().ok())
+            .collect();
+        let names = std::iter::once(&endpoint.service_name).chain(&endpoint.aliases);
+        for name in names.filter(|name| is_visible(name)) {
+            let tasks_name = format!("tasks.{name}");
+            records.extend(
+                [name, &tasks_name].map(|name| (make_key(normalize_name(name)), Value::Exists)),
+            );
+            if let Some(address) = virtual_ip {
+                self.add_name(&mut records, make_key(normalize_name(name)), address);
+                add_ports(&mut records, endpoint, name, name);
+            }
+            for (task, address) in &tasks {
+                self.add_name(&mut records, make_key(normalize_name(&tasks_name)), *address);
+                add_ports(&mut records, endpoint, &tasks_name, &task.task_name);
+                if virtual_ip.is_none() && eligible.contains(address) {
+                    self.add_name(&mut records, make_key(normalize_name(name)), *address);
+                    add_ports(&mut records, endpoint, name, &task.task_name);
+                }
+            }
+        }
+        if let Some(address) = virtual_ip {
+            self.add_reverse(&mut records, address, &endpoint.service_name);
+        }
+        // Another task may already have the hostname of one that is about to stop.
+        let host: fn(String) -> Key = if endpoint.pending_delete { make_key } else { Key::Host };
+        let tasks = tasks.into_iter().map(|task| (task, host));
+        let stopping = stopping.into_iter().map(|task| (task, Key::Fallback as fn(String) -> Key));
+        for ((task, address), host) in tasks.chain(stopping) {
+            if is_visible(&endpoint.service_name) {
+                self.add_name(&mut records, Key::Name(normalize_name(&task.task_name)), address);
+            }
+            self.add_reverse(&mut records, address, &task.task_name);
+            for name in task.names.iter().filter(|name| is_visible(name)) {
+                self.add_name(&mut records, host(normalize_name(name)), address);
+            }
+        }
+        records
+    }
+
+    /// Tasks whose containers run. On a bridge, only those of this node can be reached.
+    fn running<'e>(
+        &self,
+        endpoint: &'e EndpointAssignment,
+        local_id: &str,
+    ) -> impl Iterator<Item = (&'e Backend, IpAddr)> {
+        let is_bridge = plan::driver(&self.network) == Driver::Bridge;
+        let is_reachable = move |b: &&Backend| !is_bridge || b.node_id == local_id;
+        let has_container = |b: &&Backend| b.ready || b.starting || !b.names.is_empty();
+        let running = endpoint.backends.iter().filter(has_container).filter(is_reachable);
+        running.filter_map(|b| Some((b, b.address.parse().ok()?)))
+    }
+
+    fn add_name(&self, records: &mut ServiceRecords, key: Key, address: IpAddr) {
+        records
+            .extend(self.with_ipv6(address).map(|address| (key.clone(), Value::Address(address))));
+    }
+
+    fn add_reverse(&self, records: &mut ServiceRecords, address: IpAddr, name: &str) {
+        let value = || Value::Name(normalize_name(name));
+        records.extend(self.with_ipv6(address).map(|address| (Key::Reverse(address), value())));
+    }
+
+    /// The address, and the IPv6 address that belongs to it if the network has IPv6.
+    fn with_ipv6(&self, address: IpAddr) -> impl Iterator<Item = IpAddr> + use<> {
+        let ipv6 = match (self.ipv6, address) {
+            (Some(ipv6), IpAddr::V4(address)) => Some(IpAddr::V6(ipv6.derive_address(address))),
+            _ => None,
+        };
+        std::iter::once(address).chain(ipv6)
+    }
+}
+
+/// Returns the addresses of the node with the best claim among sorted `values`. Other nodes get no share of the traffic.
+fn best_claim<'v>(values: impl Iterator<Item = &'v Value>) -> Option<Claim> {
+    let mut claims = values
+        .filter_map(|value| match value {
+            Value::Claim(rank, node, address) => Some((*rank, node, *address)),
+            _ => None,
+        })
+        .peekable();
+    let (rank, owner, _) = *claims.peek()?;
+    let addresses = claims.filter(|(_, node, _)| *node == owner).map(|(.., address)| address);
+    Some(Claim { rank, addresses: addresses.collect() })
+}
+
+/// Each port that the service is known to have answers at `host`: by its name if it has one, and always by its number.
+fn add_ports(records: &mut ServiceRecords, endpoint: &EndpointAssignment, name: &str, host: &str) {
+    for declared in &endpoint.declared_ports {
+        let PortConfig { name: label, target, .. } = declared;
+        let Ok(port) = u16::try_from(*target) else { continue };
+        let protocol = port::protocol_name(declared.protocol());
+        let labels = [target.to_string(), label.clone()];
+        for label in labels.iter().filter(|label| !label.is_empty()) {
+            let key = Key::Server(normalize_name(&format!("_{label}._{protocol}.{name}")));
+            records.insert((key, Value::Server(SrvRecord { host: normalize_name(host), port })));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,43 @@
+//! Decides which names of a service containers outside its stack can resolve.
+
+use std::collections::BTreeSet;
+
+use swarm_api::{EndpointAssignment, NetworkAssignment, stack};
+use swarm_dns::normalize_name;
+
+/// The visibility of a service's names on one network.
+pub struct Visibility<'a> {
+    endpoint: &'a EndpointAssignment,
+    /// Normalised. The exported names of a scoped service; otherwise its aliases.
+    listed: BTreeSet<String>,
+    /// Whether the network and the service belong to the same stack, or both to none.
+    is_own_network: bool,
+}
+
+impl<'a> Visibility<'a> {
+    pub fn new(endpoint: &'a EndpointAssignment, network: &NetworkAssignment) -> Self {
+        let names = if endpoint.dns_scoped { &endpoint.exported_names } else { &endpoint.aliases };
+        let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+        Self {
+            endpoint,
+            listed: names.iter().map(|name| normalize_name(name)).collect(),
+            is_own_network: stack::namespace(annotations) == endpoint.stack,
+        }
+    }
+
+    /// Whether every container on the network resolves this service name, alias or hostname.
+    pub fn is_exported(&self, name: &str) -> bool {
+        let name = normalize_name(name);
+        // To other stacks, a hostname with dots would be that of an external host.
+        let is_plain = self.endpoint.stack.is_empty() || !name.contains('.');
+        self.listed.contains(&name) || (!self.endpoint.dns_scoped && is_plain)
+    }
+
+    /// Whether a private name is resolved as a last resort, for containers that an admin attached
+    /// to the stack's own network. It must not look like an external host or another stack's name.
+    pub fn is_fallback(&self, name: &str) -> bool {
+        let may_be_foreign =
+            name.contains('.') || (name.contains('_') && !self.endpoint.stack.is_empty());
+        self.is_own_network && !may_be_foreign && !self.is_exported(name)
+    }
+}

@@ -1,0 +1,318 @@
+//! The tasks of this node on its disk, so that a restarted daemon goes on with them while no manager answers. Each task has a
+//! file. Secrets are not in it.
+//!
+//! A thread writes the files, because tasks must not wait for the disk. Only the newest record of each task waits to be written.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use prost::Message;
+use swarm_api::{Task, TaskStatus};
+use swarm_disk::is_full;
+
+/// Pause after a write that found no room on the disk.
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The records of tasks. Clones share them. Dropping the last one waits until everything is written.
+#[derive(Clone)]
+pub struct TaskStore {
+    writer: Arc<Writer>,
+}
+
+struct Writer {
+    shared: Arc<Shared>,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+struct Shared {
+    dir: PathBuf,
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    changes: Changes,
+    writing: bool,
+    closed: bool,
+}
+
+/// The newest change of each task's record, by id of the task.
+type Changes = BTreeMap<String, RecordChange>;
+
+enum RecordChange {
+    Write(Vec<u8>),
+    Delete,
+}
+
+impl TaskStore {
+    /// Opens the ledger in `dir`, which is made if it is missing.
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        fs::create_dir_all(dir)?;
+        let shared = Arc::new(Shared {
+            dir: dir.to_owned(),
+            queue: Mutex::default(),
+            changed: Condvar::new(),
+        });
+        let worker = shared.clone();
+        let thread =
+            thread::Builder::new().name("ledger".into()).spawn(move || worker.write_all())?;
+        Ok(Self { writer: Arc::new(Writer { shared, thread: Some(thread) }) })
+    }
+
+    /// Records a task with its newest status. Does not wait for the disk.
+    pub fn record(&self, task: &Task, status: &TaskStatus) {
+        let entry = Task { status: Some(status.clone()), ..task.clone() };
+        self.enqueue(&task.id, RecordChange::Write(entry.encode_to_vec()));
+    }
+
+    /// Deletes the record of a task. Does not wait for the disk.
+    pub fn remove(&self, task_id: &str) {
+        self.enqueue(task_id, RecordChange::Delete);
+    }
+
+    /// Reads all tasks with their last statuses. A damaged record is set aside, and the log names it: the managers then count its
+    /// task as lost. Blocks.
+    pub fn tasks(&self) -> io::Result<Vec<Task>> {
+        self.flush();
+        let mut tasks = Vec::new();
+        for entry in fs::read_dir(&self.writer.shared.dir)? {
+            let entry = entry?;
+            let path = entry.path();
+            // Reading anything but a file could block.
+            if path.extension().is_none_or(|e| e != "task") || !entry.file_type()?.is_file() {
+                continue;
+            }
+            match read(&path) {
+                Ok(task) => tasks.push(task),
+                Err(error) => {
+                    tracing::warn!(
+                        path = %path.display(), %error,
+                        "could not read the record of a task"
+                    );
+                    // After an error of the disk the record may still be whole.
+                    if error.kind() == io::ErrorKind::InvalidData {
+                        swarm_disk::rename(&path, &path.with_extension("damaged"))?;
+                    }
+                }
+            }
+        }
+        Ok(tasks)
+    }
+
+    /// Waits until everything so far is written.
+    fn flush(&self) {
+        let shared = &self.writer.shared;
+        let mut queue = shared.queue.lock();
+        while queue.writing || !queue.changes.is_empty() {
+            shared.changed.wait(&mut queue);
+        }
+    }
+
+    fn enqueue(&self, task_id: &str, enqueue: RecordChange) {
+        self.writer.shared.queue.lock().changes.insert(task_id.to_owned(), enqueue);
+        self.writer.shared.changed.notify_all();
+    }
+}
+
+impl Shared {
+    /// Writes changes until the queue is closed and empty.
+    fn write_all(&self) {
+        let mut queue = self.queue.lock();
+        loop {
+            if !queue.changes.is_empty() {
+                let changes = std::mem::take(&mut queue.changes);
+                queue.writing = true;
+                let remaining = MutexGuard::unlocked(&mut queue, || self.write(changes));
+                queue.writing = false;
+                if !remaining.is_empty() && !queue.closed {
+                    self.wait_for_space(&mut queue, remaining);
+                }
+                self.changed.notify_all();
+            } else if queue.closed {
+                return;
+            } else {
+                self.changed.wait(&mut queue);
+            }
+        }
+    }
+
+    /// Puts back what found no room, and waits before the next attempt. A deletion ends the wait, because it makes room.
+    fn wait_for_space(&self, queue: &mut MutexGuard<'_, Queue>, remaining: Changes) {
+        for (task_id, change) in remaining {
+            // A newer change of the same record may have come meanwhile.
+            queue.changes.entry(task_id).or_insert(change);
+        }
+        let should_wait = |queue: &mut Queue| {
+            let is_write = |change: &RecordChange| matches!(change, RecordChange::Write(_));
+            !queue.closed && queue.changes.values().all(is_write)
+        };
+        self.changed.wait_while_for(queue, should_wait, DISK_FULL_RETRY_DELAY);
+    }
+
+    /// Returns the changes that found no room.
+    fn write(&self, changes: Changes) -> Changes {
+        let mut disk_full = None;
+        let remaining =
+            write_each(changes, |task_id, change| match self.write_one(task_id, change) {
+                Err(error) if is_full(&error) => {
+                    disk_full = Some(error);
+                    false
+                }
+                Err(error) => {
+                    // The task goes on, but the next daemon will not know of it.
+                    tracing::warn!(task = %task_id, %error, "could not write the record of a task");
+                    true
+                }
+                Ok(()) => true,
+            });
+        if let Some(error) = disk_full {
+            let (dir, tasks) = (self.dir.display(), remaining.len());
+            tracing::warn!(
+                %dir, tasks, %error,
+                "could not write records of tasks: waiting for room on the disk"
+            );
+        }
+        remaining
+    }
+
+    fn write_one(&self, task_id: &str, change: &RecordChange) -> io::Result<()> {
+        let path = self.dir.join(format!("{task_id}.task"));
+        match change {
+            RecordChange::Write(bytes) => swarm_disk::write_atomic(&path, 0o600, bytes).map(drop),
+            RecordChange::Delete => match fs::remove_file(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                other => other,
+            },
+        }
+    }
+}
+
+/// Calls `write` for each change, and returns those for which it returns false. Deletions come first, because they make room.
+fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bool) -> Changes {
+    let (deletions, writes): (Changes, Changes) =
+        changes.into_iter().partition(|(_, change)| matches!(change, RecordChange::Delete));
+    let all = deletions.into_iter().chain(writes);
+    all.filter(|(task_id, change)| !write(task_id, change)).collect()
+}
+
+/// Reads the task from its record, whose file is named after it.
+fn read(path: &Path) -> io::Result<Task> {
+    let mut task = Task::decode(fs::read(path)?.as_slice())?;
+    let name_matches = path.file_stem().is_some_and(|name| name == task.id.as_str());
+    // A record that is cut off may still decode, without its last fields.
+    if !name_matches || task.status.is_none() {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it is cut off, or belongs to another task",
+        ));
+    }
+    // Daemons of earlier versions did not shorten texts.
+    task.status.iter_mut().for_each(TaskStatus::truncate_messages);
+    Ok(task)
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.shared.queue.lock().closed = true;
+        self.shared.changed.notify_all();
+        if let Some(thread) = self.thread.take() {
+            // The thread does not panic, and logs errors of the disk.
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::TaskState;
+    use swarm_disk::PowerCutRecorder;
+
+    use super::*;
+
+    #[test]
+    fn persists_latest_status_until_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = TaskStore::open(dir.path()).unwrap();
+        let task = Task { id: "t1".into(), ..Task::default() };
+        let status = |state: TaskState| TaskStatus { state: state.into(), ..TaskStatus::default() };
+        store.record(&task, &status(TaskState::Ready));
+        store.record(&task, &status(TaskState::Running));
+        drop(store);
+        let store = TaskStore::open(dir.path()).unwrap();
+        let loaded = store.tasks().unwrap();
+        assert_eq!(loaded.len(), 1);
+        assert_eq!(loaded[0].state(), TaskState::Running);
+        store.remove("t1");
+        assert!(store.tasks().unwrap().is_empty());
+    }
+
+    fn task_with_id(id: &str) -> Task {
+        Task { id: id.into(), service_id: "s".repeat(40), ..Task::default() }
+    }
+
+    fn ids(store: &TaskStore) -> Vec<String> {
+        store.tasks().unwrap().into_iter().map(|task| task.id).collect()
+    }
+
+    #[test]
+    fn corrupt_records_do_not_affect_valid_records() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = TaskStore::open(dir.path()).unwrap();
+        for id in ["t1", "t2", "t3", "t4"] {
+            store.record(&task_with_id(id), &TaskStatus::default());
+        }
+        assert_eq!(ids(&store).len(), 4);
+        let path = |id: &str| dir.path().join(id);
+        let contents = fs::read(path("t2.task")).unwrap();
+        fs::write(path("t2.task"), &contents[..contents.len() / 2]).unwrap();
+        fs::write(path("t3.task"), "").unwrap();
+        fs::remove_file(path("t4.task")).unwrap();
+        assert_eq!(ids(&store), ["t1"]);
+        assert!(path("t2.damaged").exists() && path("t3.damaged").exists());
+    }
+
+    #[test]
+    fn power_loss_does_not_corrupt_records() {
+        let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let store = TaskStore::open(dir.path()).unwrap();
+        store.record(&task_with_id("t1"), &TaskStatus::default());
+        assert_eq!(ids(&store), ["t1"]);
+        let cuts = PowerCutRecorder::record(dir.path(), copies.path());
+        for id in ["t1", "t2"] {
+            store.record(
+                &task_with_id(id),
+                &TaskStatus { err: "x".repeat(50), ..TaskStatus::default() },
+            );
+        }
+        assert_eq!(ids(&store).len(), 2);
+        let copies = cuts.finish().unwrap();
+        assert!(copies.len() >= 8, "{copies:?}");
+        for copy in copies {
+            let loaded = ids(&TaskStore::open(&copy).unwrap());
+            assert!(loaded.contains(&"t1".to_owned()), "{copy:?}");
+            let names = fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path());
+            let damaged = names.filter(|path| path.extension().is_some_and(|e| e == "damaged"));
+            assert_eq!(damaged.count(), 0, "{copy:?}");
+        }
+    }
+
+    #[test]
+    fn failed_write_does_not_block_deletion() {
+        let record = |id: &str| (id.to_owned(), RecordChange::Write(vec![1]));
+        let changes = [record("t1"), ("t2".to_owned(), RecordChange::Delete), record("t3")];
+        let mut attempted = Vec::new();
+        let remaining = write_each(changes.into(), |id, _| {
+            attempted.push(id.to_owned());
+            id != "t1"
+        });
+        assert_eq!(attempted, ["t2", "t1", "t3"]);
+        assert_eq!(remaining.into_keys().collect::<Vec<_>>(), ["t1"]);
+    }
+}

@@ -1,0 +1,54 @@
+//! In whose name a manager asks a node for its engine: a client's, who may do no more there than elsewhere.
+
+use std::net::SocketAddr;
+
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Status};
+
+/// Metadata key with the id of the client, and the address that it asks from.
+const HEADER: &str = "swarm-client";
+
+/// The client that a request is made for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Impersonation {
+    pub client_id: String,
+    pub source_addr: Option<SocketAddr>,
+}
+
+impl Impersonation {
+    /// Says so in `request`.
+    pub fn apply<T>(&self, request: &mut Request<T>) -> Result<(), Status> {
+        let source_addr =
+            self.source_addr.map(|source_addr| source_addr.to_string()).unwrap_or_default();
+        let value = MetadataValue::try_from(format!("{} {source_addr}", self.client_id))
+            .map_err(|_| Status::internal("the id of a client does not fit in a header"))?;
+        request.metadata_mut().insert(HEADER, value);
+        Ok(())
+    }
+
+    /// What `request` says; `None` if it is a manager's own.
+    pub fn from_request<T>(request: &Request<T>) -> Option<Self> {
+        // What cannot be read is no client's.
+        let text = request.metadata().get(HEADER)?.to_str().unwrap_or_default();
+        let (id, source_addr) = text.split_once(' ').unwrap_or((text, ""));
+        Some(Self { client_id: id.to_owned(), source_addr: source_addr.parse().ok() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identity_round_trips_through_metadata() {
+        let mut request = Request::new(());
+        assert_eq!(Impersonation::from_request(&request), None);
+        for source_addr in [None, "[2001:db8::1]:99".parse().ok()] {
+            let client = Impersonation { client_id: "c1".into(), source_addr };
+            client.apply(&mut request).unwrap();
+            assert_eq!(Impersonation::from_request(&request), Some(client));
+        }
+        let client = Impersonation { client_id: "a\nb".into(), source_addr: None };
+        assert!(client.apply(&mut request).is_err());
+    }
+}

@@ -1,0 +1,86 @@
+//! Makes text from images, containers and registries safe to store and to print: it is shortened, and control characters
+//! are escaped.
+
+use std::borrow::Cow;
+
+/// Longest message that is stored for a task, in bytes: a few sentences.
+pub const MAX_MESSAGE_LEN: usize = 1024;
+/// Replaces the part that was left out.
+const ELLIPSIS: &str = " … ";
+
+/// Shortens `text` to at most `max` bytes. Its beginning and its end stay: errors say last what was wrong.
+pub fn truncate_middle(text: &mut String, max: usize) {
+    if text.len() <= max {
+        return;
+    }
+    let available = max.saturating_sub(ELLIPSIS.len());
+    let head = text.floor_char_boundary(available / 3 * 2);
+    let tail = text.ceil_char_boundary(text.len() - (available - available / 3 * 2));
+    *text = format!("{}{ELLIPSIS}{}", &text[..head], &text[tail..]);
+}
+
+/// Formats an error for an API response, shortened to [`crate::limits::ERROR_BYTES`].
+pub fn error_message(error: &impl std::fmt::Display) -> String {
+    let mut message = error.to_string();
+    truncate_middle(&mut message, crate::limits::ERROR_BYTES);
+    message
+}
+
+/// Escapes control characters, which a terminal would obey. Line ends and tabs stay.
+pub fn escape_control(text: &str) -> Cow<'_, str> {
+    if !text.contains(needs_escape) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for ch in text.chars() {
+        if needs_escape(ch) { escaped.extend(ch.escape_default()) } else { escaped.push(ch) }
+    }
+    Cow::Owned(escaped)
+}
+
+/// Escapes line ends and tabs too, for a cell of a table.
+pub fn escape_single_line(text: &str) -> Cow<'_, str> {
+    if text.contains(['\n', '\t']) {
+        Cow::Owned(escape_control(text).replace('\n', "\\n").replace('\t', "\\t"))
+    } else {
+        escape_control(text)
+    }
+}
+
+/// Whether a terminal would obey the character: control characters, and those that change the direction of text, with which
+/// a line can look like another one.
+fn needs_escape(ch: char) -> bool {
+    let is_bidi_control = matches!(
+        ch,
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    is_bidi_control || (ch.is_control() && ch != '\n' && ch != '\t')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncation_preserves_head_and_tail() {
+        let mut text = format!("cannot read {}: it is too long", "ö".repeat(4 << 20));
+        truncate_middle(&mut text, MAX_MESSAGE_LEN);
+        assert!(
+            text.len() <= MAX_MESSAGE_LEN && text.len() > MAX_MESSAGE_LEN - 8,
+            "{}",
+            text.len()
+        );
+        assert!(text.starts_with("cannot read ö") && text.ends_with("ö: it is too long"));
+        let mut short = "task: non-zero exit (1)".to_owned();
+        truncate_middle(&mut short, MAX_MESSAGE_LEN);
+        assert_eq!(short, "task: non-zero exit (1)");
+    }
+
+    #[test]
+    fn escapes_terminal_control_characters() {
+        assert_eq!(escape_control("größe\n\tx"), "größe\n\tx");
+        assert_eq!(escape_control("\x1b]0;x\x07\r"), "\\u{1b}]0;x\\u{7}\\r");
+        assert_eq!(escape_control("a\u{202e}b\u{9b}1m"), "a\\u{202e}b\\u{9b}1m");
+        assert_eq!(escape_single_line("a\nb\x08"), "a\\nb\\u{8}");
+    }
+}

@@ -1,0 +1,44 @@
+//! Changes that many nodes get at the same time: the dispatcher encodes them once, and each agent decodes them.
+
+use prost::{DecodeError, Message};
+
+use crate::generated::AssignmentsMessage;
+
+impl AssignmentsMessage {
+    /// Decodes the shared changes into `changes`, in their order.
+    pub fn unpack(mut self) -> Result<Self, DecodeError> {
+        let shared = AssignmentsMessage::decode(std::mem::take(&mut self.shared_changes))?;
+        let node_changes = std::mem::replace(&mut self.changes, shared.changes);
+        self.changes.extend(node_changes);
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::AssignmentChange;
+
+    #[test]
+    fn shared_changes_precede_node_changes() {
+        let changes = |actions: &[i32]| -> Vec<AssignmentChange> {
+            actions.iter().map(|a| AssignmentChange { action: *a, assignment: None }).collect()
+        };
+        let shared = AssignmentsMessage { changes: changes(&[1, 0]), ..Default::default() };
+        let message = AssignmentsMessage {
+            results_in: 7,
+            changes: changes(&[1]),
+            shared_changes: shared.encode_to_vec().into(),
+            ..Default::default()
+        };
+        let expected = AssignmentsMessage {
+            results_in: 7,
+            changes: changes(&[1, 0, 1]),
+            ..Default::default()
+        };
+        assert_eq!(message.unpack(), Ok(expected));
+        let corrupt =
+            AssignmentsMessage { shared_changes: vec![0xff].into(), ..Default::default() };
+        assert!(corrupt.unpack().is_err());
+    }
+}

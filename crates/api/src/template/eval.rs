@@ -1,0 +1,162 @@
+//! Evaluates a parsed template. Values are printed as Go's templates print them.
+//!
+//! Values are borrowed from the template, the context or the lookup function. Every step, and every byte that is copied or
+//! compared, is charged to the budget before the work is done. Literal text is free: the size of the template bounds it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use super::syntax::{Expression, Function, Segment};
+use super::{Context, Expander, Lookup, Source, TemplateError, parse};
+
+/// Bytes of the budget that the evaluation of one expression costs.
+const STEP_COST: usize = 16;
+
+/// The result of an expression.
+#[derive(Clone, Copy)]
+enum Value<'a> {
+    Text(&'a str),
+    Bool(bool),
+    Labels(&'a BTreeMap<String, String>),
+    /// A key that is not in its map.
+    None,
+}
+
+impl Value<'_> {
+    fn is_true(self) -> bool {
+        match self {
+            Self::Text(text) => !text.is_empty(),
+            Self::Bool(value) => value,
+            Self::Labels(labels) => !labels.is_empty(),
+            Self::None => false,
+        }
+    }
+}
+
+/// The evaluation of one template.
+pub struct Evaluation<'a, 'v> {
+    pub expander: &'a Expander<'a>,
+    pub lookup: Lookup<'a, 'v>,
+}
+
+impl<'a, 'v: 'a> Evaluation<'a, 'v> {
+    /// Appends the output of `pieces` to `out`.
+    pub fn render(&self, segments: &'a [Segment], out: &mut String) -> Result<(), TemplateError> {
+        for segment in segments {
+            match segment {
+                Segment::Text(text) => out.push_str(text),
+                Segment::Value(value) => out.push_str(&self.text(self.evaluate(value)?)?),
+                Segment::Conditional(branches) => {
+                    self.render(self.select_branch(branches)?, out)?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first branch whose condition is true.
+    fn select_branch(
+        &self,
+        branches: &'a [(Option<Expression>, Vec<Segment>)],
+    ) -> Result<&'a [Segment], TemplateError> {
+        for (condition, segments) in branches {
+            match condition {
+                Some(condition) if !self.evaluate(condition)?.is_true() => {}
+                _ => return Ok(segments),
+            }
+        }
+        Ok(&[])
+    }
+
+    /// Converts a value to a string, and charges its length.
+    fn text(&self, value: Value<'a>) -> Result<Cow<'a, str>, TemplateError> {
+        let text = match value {
+            Value::Text(text) => text,
+            Value::Bool(true) => "true",
+            Value::Bool(false) => "false",
+            Value::None => "<no value>",
+            Value::Labels(labels) => {
+                let size = |(key, value): (&String, &String)| key.len() + value.len() + STEP_COST;
+                self.expander.charge(labels.iter().map(size).sum())?;
+                let pairs: Vec<String> = labels.iter().map(|(k, v)| format!("{k}:{v}")).collect();
+                return Ok(format!("map[{}]", pairs.join(" ")).into());
+            }
+        };
+        self.expander.charge(text.len())?;
+        Ok(text.into())
+    }
+
+    fn evaluate(&self, expression: &'a Expression) -> Result<Value<'a>, TemplateError> {
+        self.expander.charge(STEP_COST)?;
+        let context = self.expander.context;
+        Ok(match expression {
+            Expression::Text(text) => Value::Text(text),
+            Expression::Field(name) => field(context, name),
+            Expression::Label(key) => {
+                context.service_labels.get(key).map_or(Value::None, |label| Value::Text(label))
+            }
+            Expression::Call(function, arguments) => {
+                let values = arguments.iter().map(|argument| self.evaluate(argument));
+                self.call(*function, &values.collect::<Result<Vec<_>, _>>()?)?
+            }
+        })
+    }
+
+    fn call(&self, function: Function, values: &[Value<'a>]) -> Result<Value<'a>, TemplateError> {
+        let first = values.first().copied().unwrap_or(Value::None);
+        let last = values.last().copied().unwrap_or(Value::None);
+        Ok(match (function, first) {
+            (Function::Index, Value::Labels(labels)) => {
+                Value::Text(labels.get(&*self.text(last)?).map_or("", String::as_str))
+            }
+            (Function::Index, _) => Value::None,
+            (Function::Equal, _) => Value::Bool(self.equals_any(values)?),
+            (Function::NotEqual, _) => Value::Bool(!self.equals_any(values)?),
+            (Function::And, _) => values.iter().copied().find(|v| !v.is_true()).unwrap_or(last),
+            (Function::Or, _) => values.iter().copied().find(|v| v.is_true()).unwrap_or(last),
+            (Function::Not, _) => Value::Bool(!first.is_true()),
+            (Function::Lookup(source), _) => Value::Text(self.resolve(source, &self.text(first)?)?),
+        })
+    }
+
+    /// Returns whether the first value equals one of the others.
+    fn equals_any(&self, values: &[Value<'a>]) -> Result<bool, TemplateError> {
+        let Some((first, rest)) = values.split_first() else { return Ok(false) };
+        let first = self.text(*first)?;
+        for other in rest {
+            if self.text(*other)? == first {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn resolve(&self, source: Source, key: &str) -> Result<&'a str, TemplateError> {
+        let kind = match ((self.lookup)(source, key), source) {
+            (Some(data), _) => {
+                // Validation reads all of it.
+                self.expander.charge(data.len())?;
+                return std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8);
+            }
+            (None, Source::Env) => return Ok(""),
+            (None, Source::Secret) => "secret",
+            (None, Source::Config) => "config",
+        };
+        Err(TemplateError::NotFound(format!("{kind} with the target \"{}\"", parse::excerpt(key))))
+    }
+}
+
+fn field<'a>(context: &'a Context, name: &str) -> Value<'a> {
+    Value::Text(match name {
+        ".Service.ID" => &context.service_id,
+        ".Service.Name" => &context.service_name,
+        ".Task.ID" => &context.task_id,
+        ".Task.Name" => &context.task_name,
+        ".Task.Slot" => &context.task_slot,
+        ".Node.ID" => &context.node_id,
+        ".Node.Hostname" => &context.node_hostname,
+        ".Node.Platform.OS" => &context.os,
+        ".Node.Platform.Architecture" => &context.architecture,
+        _ => return Value::Labels(&context.service_labels),
+    })
+}

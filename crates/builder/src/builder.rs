@@ -1,0 +1,215 @@
+//! Builds images: makes the stages that are needed, side by side.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use swarm_dockerfile::Dockerfile;
+use swarm_engine::Engine;
+use swarm_engine::image::{ImageStore, Platform};
+use swarm_standalone::Containers;
+use tokio::sync::{OnceCell, mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::cache::{Cache, EmptyStepCache, now, push_history};
+use crate::cache_key::CacheKey;
+use crate::credentials::Credentials;
+use crate::emulation::is_same_platform;
+use crate::error::{BuildError, Result};
+use crate::events::{self, Event, EventKind, Position, ProgressWriter};
+use crate::image_state::ImageState;
+use crate::request::{Context, Request};
+use crate::result::BuildResult;
+use crate::session::{BuildSession, Inner};
+use crate::stage::Stage;
+use crate::variables::GlobalArgs;
+
+/// Most bytes of layers that are kept for later builds alone.
+const MAX_CACHE_SIZE: u64 = 20 << 30;
+
+/// Builds images on this node. Clones are the same one.
+#[derive(Clone)]
+pub struct Builder {
+    pub(crate) inner: Arc<Inner>,
+}
+
+impl Builder {
+    /// `caches` is a folder that commands may keep files in from build to build.
+    pub fn new(engine: Engine, containers: Containers, caches: PathBuf) -> Self {
+        let (empty_steps, locks) = (EmptyStepCache::default(), Mutex::default());
+        Self { inner: Arc::new(Inner { engine, containers, caches, empty_steps, locks }) }
+    }
+
+    /// The images of the node.
+    pub fn images(&self) -> &ImageStore {
+        self.inner.engine.images()
+    }
+
+    /// Builds an image, which is on no list yet. It ends early if nobody listens to `events` any more.
+    pub async fn build(
+        &self,
+        request: Request,
+        context: Context,
+        credentials: Arc<dyn Credentials>,
+        events: mpsc::Sender<Event>,
+    ) -> Result<BuildResult> {
+        tokio::select! {
+            result = self.run(request, context, credentials, &events) => result,
+            () = events.closed() => Err(BuildError::Interrupted),
+        }
+    }
+
+    async fn run(
+        &self,
+        request: Request,
+        context: Context,
+        credentials: Arc<dyn Credentials>,
+        events: &mpsc::Sender<Event>,
+    ) -> Result<BuildResult> {
+        let platform = platform(&request);
+        let mut file = Dockerfile::parse(&request.dockerfile)?;
+        replace_stages(&mut file, &request);
+        let global = GlobalArgs::new(&file, &request.arguments, &platform)?;
+        let plan = file.plan(request.target.as_deref(), &|name| global.get(name))?;
+        let epoch = global.epoch().map_err(BuildError::Rejected)?;
+        let images = self.inner.engine.images();
+        if images.check_disk_space().is_err() {
+            // What is kept for later builds is worth less than this one.
+            self.trim(0).await?;
+            images.check_disk_space()?;
+        }
+        let image_steps = || Cache::steps_from_images(images, &request.cache_from);
+        let cache = match () {
+            () if request.no_cache => Cache::Disabled,
+            () if request.cache_from.is_empty() => Cache::Node,
+            () if request.use_local_cache => Cache::ImagesAndNode(image_steps().await),
+            () => Cache::Images(image_steps().await),
+        };
+        let unused = global.unused(&file);
+        let count = |index: usize| 1 + file.stages[index].steps.len();
+        let stages: BTreeMap<usize, _> =
+            plan.stages.iter().map(|stage| (stage.index, watch::Sender::new(None))).collect();
+        let unplanned = (0..file.stages.len()).filter(|index| !stages.contains_key(index));
+        let session = Arc::new(BuildSession {
+            builder: self.inner.clone(),
+            lease: Arc::new(images.lease()),
+            epoch,
+            started_at: now(),
+            total_steps: plan.stages.iter().map(|stage| count(stage.index)).sum(),
+            metadata_size: Mutex::default(),
+            lazy_stages: unplanned.map(|index| (index, OnceCell::new())).collect(),
+            stages,
+            platform,
+            request,
+            context,
+            credentials,
+            global,
+            cache,
+            file,
+        });
+        let target = plan.stages.last().map_or(0, |stage| stage.index);
+        let state = build_stages(&session, plan.stages, events).await?;
+        if !unused.is_empty() {
+            let message =
+                format!("One or more build-args [{}] were not consumed", unused.join(" "));
+            let (position, kind) =
+                (Position { stage: target, step: 0 }, EventKind::Warning(message));
+            let _ = events.send(Event { position, kind }).await;
+        }
+        let state = Arc::new(finalize(&session, ImageState::clone(&state)));
+        let result = BuildResult { images: images.clone(), _lease: session.lease.clone(), state };
+        drop(session);
+        if let Err(error) = self.trim(MAX_CACHE_SIZE).await {
+            tracing::warn!(%error, "could not trim the build cache");
+        }
+        Ok(result)
+    }
+}
+
+/// What the image is for. Only commands need a machine of that kind.
+fn platform(request: &Request) -> Platform {
+    let host = Platform::host();
+    let foreign = request.platform.clone().filter(|requested| !is_same_platform(requested, &host));
+    foreign.unwrap_or(host)
+}
+
+/// A stage whose name the client means otherwise has only that as its base.
+fn replace_stages(file: &mut Dockerfile, request: &Request) {
+    for stage in &mut file.stages {
+        let name = stage.name.clone().filter(|name| request.contexts.contains_key(name));
+        if let Some(name) = name {
+            (stage.base, stage.steps) = (name, Vec::new());
+        }
+    }
+}
+
+/// Makes all stages, and gives the last one.
+async fn build_stages(
+    session: &Arc<BuildSession>,
+    planned: Vec<swarm_dockerfile::PlannedStage>,
+    events: &mpsc::Sender<Event>,
+) -> Result<Arc<ImageState>> {
+    let (mut stages, mut buffers, mut next_step) = (JoinSet::new(), Vec::new(), 1);
+    let target = planned.last().map_or(0, |stage| stage.index);
+    for planned in planned {
+        let (session, index) = (session.clone(), planned.index);
+        let position = Position { stage: index, step: 0 };
+        let progress = match session.request.interleave_events {
+            true => ProgressWriter { sender: events.clone(), output_budget: None, position },
+            false => {
+                let (progress, buffer) = ProgressWriter::buffered(position);
+                buffers.push(buffer);
+                progress
+            }
+        };
+        let steps = 1 + session.file.stages[index].steps.len();
+        stages.spawn(async move {
+            for dependency in &planned.dependencies {
+                session.stage(*dependency).await?;
+            }
+            let (needs, state, metadata_size) =
+                (planned.dependencies.clone(), ImageState::default(), 0);
+            let stage = Stage {
+                session: session.clone(),
+                index,
+                needs,
+                next_step,
+                state,
+                metadata_size,
+                progress,
+            };
+            let output = stage.build(&planned).await?;
+            if let Some(stage) = session.stages.get(&index) {
+                stage.send_replace(Some(Arc::new(output)));
+            }
+            Ok(())
+        });
+        next_step += steps;
+    }
+    // The first failure ends the others, and then all that was told comes out.
+    let join_all = async move {
+        while let Some(result) = stages.join_next().await {
+            result.unwrap_or(Err(BuildError::Interrupted))?;
+        }
+        Ok(())
+    };
+    let (result, ()): (Result<()>, ()) = tokio::join!(join_all, events::forward(buffers, events));
+    result?;
+    session.stage(target).await
+}
+
+/// Adds what the request says of the image itself.
+fn finalize(session: &BuildSession, mut state: ImageState) -> ImageState {
+    let labels = &session.request.labels;
+    if !labels.is_empty() {
+        let pairs = labels.iter().map(|(name, value)| format!("{name}={value}"));
+        let text = format!("LABEL {}", pairs.collect::<Vec<_>>().join(" "));
+        state.config.labels.extend(labels.clone());
+        let key = CacheKey::new("label").with(state.chain_id()).with(&text).finish();
+        push_history(&mut state, &key, text, false);
+    }
+    state.created = state.created.filter(|_| session.epoch.is_none()).or(Some(session.created()));
+    state.platform = Some(session.platform.clone());
+    state
+}

@@ -1,0 +1,49 @@
+//! Digests of all that decides what a step makes.
+
+use aws_lc_rs::digest::{Context, SHA256};
+
+/// Changes when steps are made otherwise than before, so that older ones are not taken for the same.
+const VERSION: &str = "1";
+
+/// A digest of parts. No two lists of parts have the same.
+#[derive(Clone)]
+pub struct CacheKey(Context);
+
+impl CacheKey {
+    /// The key of a step of this kind.
+    pub fn new(kind: &str) -> Self {
+        Self(Context::new(&SHA256)).with(VERSION).with(kind)
+    }
+
+    pub fn with(mut self, part: impl AsRef<[u8]>) -> Self {
+        self.add(part);
+        self
+    }
+
+    pub fn with_all(self, parts: &[String]) -> Self {
+        let count = parts.len().to_le_bytes();
+        parts.iter().fold(self.with(count), Self::with)
+    }
+
+    pub fn add(&mut self, part: impl AsRef<[u8]>) {
+        let part = part.as_ref();
+        self.0.update(&(part.len() as u64).to_le_bytes());
+        self.0.update(part);
+    }
+
+    pub fn finish(self) -> String {
+        hex::encode(self.0.finish())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn part_boundaries_affect_key() {
+        let key = |parts: [&str; 2]| CacheKey::new("run").with(parts[0]).with(parts[1]).finish();
+        assert_eq!(key(["ab", "c"]), key(["ab", "c"]));
+        assert_ne!(key(["ab", "c"]), key(["a", "bc"]));
+    }
+}

@@ -1,0 +1,79 @@
+//! Numbers of users and groups, by their names in an image.
+
+use std::io::Read;
+use std::path::Path;
+
+use swarm_engine::image::Tree;
+
+use crate::error::{BuildError, Result};
+
+/// Most bytes of a list of users.
+const MAX_ACCOUNT_FILE_SIZE: u64 = 16 << 20;
+
+/// Reads `USER[:GROUP]`, names or numbers. A number without a group is that of a group too. Blocks.
+pub fn resolve(tree: &Tree, text: &str) -> Result<(u32, u32)> {
+    let (user, group) = match text.split_once(':') {
+        Some((user, group)) => (user, Some(group)),
+        None => (text, None),
+    };
+    let (uid, primary_gid) = match user.parse() {
+        Ok(uid) => (uid, uid),
+        Err(_) => {
+            let fields = find_entry(tree, "/etc/passwd", user)?;
+            let number = |index: usize| fields.get(index).and_then(|text| text.parse().ok());
+            number(2).zip(number(3)).ok_or_else(|| unknown("user", user))?
+        }
+    };
+    let gid = match group {
+        None => primary_gid,
+        Some(group) => match group.parse() {
+            Ok(gid) => gid,
+            Err(_) => {
+                let fields = find_entry(tree, "/etc/group", group)?;
+                let number = fields.get(2).and_then(|text| text.parse().ok());
+                number.ok_or_else(|| unknown("group", group))?
+            }
+        },
+    };
+    Ok((uid, gid))
+}
+
+fn unknown(kind: &str, name: &str) -> BuildError {
+    BuildError::Rejected(format!("unable to find {kind} {name}: the image has none by this name"))
+}
+
+/// The fields of a line that begins with this name; none if there is no such line.
+fn find_entry(tree: &Tree, path: &str, name: &str) -> Result<Vec<String>> {
+    let context = || format!("read {path} of the image");
+    let walk = tree.walk(Path::new(path), true).map_err(BuildError::io(context()))?;
+    let Some(file) = walk.target().filter(|node| node.meta.is_file()) else {
+        return Ok(Vec::new());
+    };
+    let mut bytes = Vec::new();
+    let file = file.open().map_err(BuildError::io(context()))?;
+    file.take(MAX_ACCOUNT_FILE_SIZE).read_to_end(&mut bytes).map_err(BuildError::io(context()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let mut lines = text.lines().map(|line| line.split(':').map(str::to_owned).collect());
+    Ok(lines
+        .find(|fields: &Vec<String>| fields.first().is_some_and(|field| field == name))
+        .unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resolves_names_from_image() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("etc")).unwrap();
+        std::fs::write(dir.path().join("etc/passwd"), "root:x:0:0::/:\nweb:x:7:8::/:\n").unwrap();
+        std::fs::write(dir.path().join("etc/group"), "all:x:9:\n").unwrap();
+        let tree = Tree::new(vec![dir.path().to_owned()]);
+        for (text, ids) in [("web", (7, 8)), ("web:all", (7, 9)), ("5", (5, 5)), ("5:0", (5, 0))] {
+            assert_eq!(resolve(&tree, text).unwrap(), ids, "{text}");
+        }
+        assert!(resolve(&tree, "none").unwrap_err().to_string().contains("user none"));
+        assert!(resolve(&Tree::default(), "0:all").unwrap_err().to_string().contains("group all"));
+    }
+}

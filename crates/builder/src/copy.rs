@@ -1,0 +1,231 @@
+//! `COPY` and `ADD`: which files come where.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use swarm_dockerfile::{CopySpec, Ignore, Source};
+use swarm_engine::image::{Node, TempDir, Tree, is_archive};
+
+use crate::cache_key::CacheKey;
+use crate::chown;
+use crate::download::{self, is_url};
+use crate::entries::Entries;
+use crate::error::{BuildError, Result, blocking};
+use crate::git::Repository;
+use crate::sources::{self, SourceMatch};
+use crate::stage::Stage;
+
+/// Permissions of documents of a Dockerfile.
+const HEREDOC_MODE: u32 = 0o644;
+
+/// Something to copy, once it is on this disk.
+enum Item {
+    /// Files and folders. What is in folders is copied.
+    Files(Vec<SourceMatch>),
+    /// What an archive has.
+    Unpacked(Node),
+    Text {
+        name: String,
+        text: String,
+    },
+}
+
+impl Stage {
+    /// Carries an instruction out.
+    pub(crate) async fn copy(
+        &mut self,
+        copy: CopySpec,
+        is_add: bool,
+        created_by: String,
+    ) -> Result<bool> {
+        validate(&copy, is_add)?;
+        let mut dirs = Vec::new();
+        let tree = match &copy.from {
+            Some(from) => self.source_tree(from).await?,
+            None => self.session.context.tree(),
+        };
+        let mut items = Vec::new();
+        for source in &copy.sources {
+            match source {
+                Source::Heredoc(heredoc) => {
+                    let (name, text) = (heredoc.name.clone(), heredoc.content.clone());
+                    items.push(Item::Text { name, text });
+                }
+                Source::Path(path) if is_add && Repository::is_git_url(path) => {
+                    let (images, repository) = (self.session.images(), Repository::parse(path)?);
+                    let dir = images.create_temp_dir()?;
+                    repository.fetch(images, dir.path(), copy.keep_git_dir).await?;
+                    let tree = Tree::new(vec![dir.path().to_owned()]);
+                    dirs.push(dir);
+                    let subdir = format!("/{}", repository.subdir);
+                    items.extend(self.collect_items(tree, subdir, false, &mut dirs).await?);
+                }
+                Source::Path(path) if is_add && is_url(path) => {
+                    let (images, checksum) = (self.session.images(), copy.checksum.as_deref());
+                    let dir = images.create_temp_dir()?;
+                    let name = download::fetch(images, path, checksum, dir.path()).await?;
+                    let tree = Tree::new(vec![dir.path().to_owned()]);
+                    dirs.push(dir);
+                    let unpack = copy.unpack.unwrap_or(false);
+                    items.extend(self.collect_items(tree, name, unpack, &mut dirs).await?);
+                }
+                Source::Path(path) => {
+                    let unpack = copy.unpack.unwrap_or(is_add);
+                    let matches = self.collect_items(tree.clone(), path.clone(), unpack, &mut dirs);
+                    items.extend(matches.await?);
+                }
+            }
+        }
+        let base = if copy.link { Tree::default() } else { self.tree().await? };
+        let (target, now) = (self.state.resolve_path(&copy.target), self.session.time());
+        // What `--link` makes has nothing to do with what is below it.
+        let chain = if copy.link { String::new() } else { self.state.chain_id().to_owned() };
+        let (entries, key) = blocking(move || {
+            let entries = layer_entries(&copy, items, &target, base, now)?;
+            let mut key = CacheKey::new("copy").with(chain);
+            entries.hash_into(&mut key)?;
+            Ok((entries, key))
+        })
+        .await?;
+        let temp_dirs = Arc::new(dirs);
+        let max_mtime = self.session.epoch;
+        let write = move |output| {
+            let result = entries.write(output, max_mtime);
+            drop::<Arc<Vec<TempDir>>>(temp_dirs);
+            result
+        };
+        self.add_layer(key, created_by, write).await
+    }
+
+    /// Finds sources in a tree, and unpacks archives among them.
+    async fn collect_items(
+        &self,
+        tree: Tree,
+        path: String,
+        unpack: bool,
+        dirs: &mut Vec<TempDir>,
+    ) -> Result<Vec<Item>> {
+        let matches = blocking(move || sources::find(&tree, &path)).await?;
+        if !unpack {
+            return Ok(vec![Item::Files(matches)]);
+        }
+        let mut items = Vec::new();
+        for source in matches {
+            let node = source.node.clone();
+            let archive = blocking(move || {
+                let extractable = node.meta.is_file() && node.open().is_ok_and(is_archive);
+                let context = format!("open {}", node.path.display());
+                extractable.then(|| node.open().map_err(BuildError::io(context))).transpose()
+            });
+            let Some(archive) = archive.await? else {
+                items.push(Item::Files(vec![source]));
+                continue;
+            };
+            let dir = self.session.images().create_temp_dir()?;
+            self.session.images().unpack(archive, dir.path(), true).await?;
+            let root = Tree::new(vec![dir.path().to_owned()]).root();
+            dirs.push(dir);
+            items.extend(root.map_err(BuildError::io("read an archive"))?.map(Item::Unpacked));
+        }
+        Ok(items)
+    }
+}
+
+fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
+    let reject = |message: String| Err(BuildError::Rejected(message));
+    if copy.sources.len() > 1 && !is_dir_path(&copy.target) {
+        let name = if is_add { "ADD" } else { "COPY" };
+        return reject(format!(
+            "when using {name} with more than one source file, the destination must be a directory \
+             and end with a /"
+        ));
+    }
+    let remote = |source: &Source| matches!(source, Source::Path(path) if is_url(path));
+    let repository =
+        |source: &Source| matches!(source, Source::Path(path) if Repository::is_git_url(path));
+    if copy.checksum.is_some() && copy.sources.iter().any(repository) {
+        return reject("a checksum of a git repository is not supported: name a commit".to_owned());
+    }
+    if copy.checksum.is_some() && !(copy.sources.len() == 1 && copy.sources.iter().all(remote)) {
+        return reject("checksum requires one source, and HTTP(S)".to_owned());
+    }
+    if !is_add && let Some(Source::Path(path)) = copy.sources.iter().find(|s| remote(s)) {
+        return reject(format!("source can't be a URL for COPY: {path}"));
+    }
+    Ok(())
+}
+
+/// Whether a path can be that of a folder only.
+fn is_dir_path(path: &str) -> bool {
+    ["", ".", ".."].contains(&path.rsplit('/').next().unwrap_or_default())
+}
+
+/// Decides where everything comes. Blocks.
+fn layer_entries(
+    copy: &CopySpec,
+    items: Vec<Item>,
+    target: &Path,
+    base: Tree,
+    now: u64,
+) -> Result<Entries> {
+    let mut owner = None;
+    if let Some(text) = &copy.chown {
+        owner = Some(chown::resolve(&base, text)?);
+    }
+    let mut entries = Entries::new(base, now);
+    entries.owner = owner;
+    entries.mode = copy.chmod.as_deref().map(parse_mode).transpose()?;
+    let patterns = copy.exclude.iter().map(String::as_str);
+    entries.exclude = Ignore::from_patterns(patterns).map_err(BuildError::Rejected)?;
+    let count: usize = items.iter().map(Item::count).sum();
+    let is_dir = is_dir_path(&copy.target) || count > 1 || entries.is_dir(target);
+    let destination = |name: &Path| if is_dir { target.join(name) } else { target.to_owned() };
+    for item in items {
+        match item {
+            Item::Text { name, text } => {
+                entries.add_text(
+                    &destination(Path::new(&name)),
+                    text.into_bytes(),
+                    HEREDOC_MODE,
+                )?;
+            }
+            Item::Unpacked(root) => entries.add_unpacked(&root, target)?,
+            Item::Files(matches) => {
+                for SourceMatch { node, path } in matches {
+                    let name = path.file_name().map(PathBuf::from).unwrap_or_default();
+                    if entries.exclude.ignores(&name.to_string_lossy()) {
+                        continue;
+                    }
+                    match (copy.parents, node.is_dir()) {
+                        (true, true) => entries.add_dir_contents(&node, &target.join(&path))?,
+                        (true, false) => entries.add_file(&node, &target.join(&path))?,
+                        (false, true) => entries.add_dir_contents(&node, target)?,
+                        (false, false) => entries.add_file(&node, &destination(&name))?,
+                    }
+                }
+            }
+        }
+    }
+    Ok(entries)
+}
+
+impl Item {
+    fn count(&self) -> usize {
+        match self {
+            Self::Files(matches) => matches.len(),
+            Self::Unpacked(_) | Self::Text { .. } => 1,
+        }
+    }
+}
+
+/// Permission bits in octal digits.
+fn parse_mode(text: &str) -> Result<u32> {
+    u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| {
+        BuildError::Rejected(format!(
+            "invalid chmod parameter: '{text}'. it should be octal string and between 0 and 07777"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests;

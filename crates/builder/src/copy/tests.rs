@@ -1,0 +1,115 @@
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+
+/// A folder to build with some files, and an image with `/app` and a link to it.
+fn trees() -> (TempDir, Tree, Tree) {
+    let dir = tempfile::tempdir().unwrap();
+    let (context, image) = (dir.path().join("context"), dir.path().join("image"));
+    for dir in [context.join("src/deep"), image.join("app"), image.join("etc")] {
+        fs::create_dir_all(dir).unwrap();
+    }
+    for file in ["one", "src/two", "src/deep/three.md"] {
+        fs::write(context.join(file), file).unwrap();
+    }
+    std::os::unix::fs::symlink("/app", image.join("link")).unwrap();
+    std::os::unix::fs::symlink("/../../etc", image.join("etc/up")).unwrap();
+    fs::write(image.join("app/file"), "").unwrap();
+    std::os::unix::fs::symlink("app/file", image.join("to-file")).unwrap();
+    std::os::unix::fs::symlink("/app/new", image.join("to-new")).unwrap();
+    let tree = |path: PathBuf| Tree::new(vec![path]);
+    let (context, image) = (tree(context), tree(image));
+    (dir, context, image)
+}
+
+/// The names in the layer that an instruction makes.
+fn names(line: &str) -> Result<Vec<String>> {
+    let (_dir, context, image) = trees();
+    let step = swarm_dockerfile::parse_trigger(line, 1)?;
+    let swarm_dockerfile::Instruction::Copy(copy) = step.instruction else { panic!("{line}") };
+    validate(&copy, false)?;
+    let mut items = Vec::new();
+    for source in &copy.sources {
+        items.push(match source {
+            Source::Path(path) => Item::Files(sources::find(&context, path)?),
+            Source::Heredoc(heredoc) => {
+                Item::Text { name: heredoc.name.clone(), text: heredoc.content.clone() }
+            }
+        });
+    }
+    let target = crate::image_state::clean(&Path::new("/").join(&copy.target));
+    let entries = layer_entries(&copy, items, &target, image, 0)?;
+    let mut archive = Vec::new();
+    entries.write(&mut archive, None).unwrap();
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let name = |entry: std::io::Result<tar::Entry<'_, _>>| {
+        entry.unwrap().path().unwrap().to_string_lossy().into_owned()
+    };
+    Ok(archive.entries().unwrap().map(name).collect())
+}
+
+#[test]
+fn destinations_match_docker() {
+    for (line, expected) in [
+        ("COPY one /new", "new"),
+        ("COPY one /new/", "new new/one"),
+        ("COPY one /app", "app app/one"),
+        ("COPY one /link/", "app app/one"),
+        ("COPY one /etc/up/x", "etc etc/x"),
+        ("COPY one /to-file", "app app/file"),
+        ("COPY one /to-new", "app app/new"),
+        ("COPY src /app", "app app/deep app/deep/three.md app/two"),
+        ("COPY one src /x/", "x x/deep x/deep/three.md x/one x/two"),
+        ("COPY --exclude=*/*.md --exclude=two src /x", "x x/deep"),
+        ("COPY --parents src/deep/three.md /x/", "x x/src x/src/deep x/src/deep/three.md"),
+        ("COPY --parents src/./deep /x/", "x x/deep x/deep/three.md"),
+        ("COPY none* /x/", ""),
+        ("COPY <<doc /x/\ntext\ndoc", "x x/doc"),
+    ] {
+        assert_eq!(names(line).unwrap().join(" "), expected, "{line}");
+    }
+}
+
+#[test]
+fn extracted_archive_replaces_existing_entries() {
+    let (dir, context, _) = trees();
+    for file in ["two/x", "deep/three.md/y"] {
+        fs::create_dir_all(dir.path().join("old").join(file)).unwrap();
+    }
+    let old = Tree::new(vec![dir.path().join("old")]);
+    let root = context.walk(Path::new("src"), true).unwrap().target().unwrap().clone();
+    let mut entries = Entries::new(old, 7);
+    entries.add_unpacked(&root, Path::new("/")).unwrap();
+    entries.add_unpacked(&root, Path::new("/new")).unwrap();
+    let mut archive = Vec::new();
+    entries.write(&mut archive, None).unwrap();
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let mut actual = Vec::new();
+    for entry in archive.entries().unwrap() {
+        let entry = entry.unwrap();
+        let mtime = entry.header().mtime().unwrap();
+        actual.push((entry.path().unwrap().to_string_lossy().into_owned(), mtime == 7));
+    }
+    let names: Vec<&str> = actual.iter().map(|(name, _)| name.as_str()).collect();
+    let expected = "deep deep/three.md new new/deep new/deep/three.md new/two two";
+    assert_eq!(names.join(" "), expected);
+    // The archive says nothing of the folder that it is unpacked to.
+    assert!(actual.iter().all(|(name, is_new)| *is_new == (name == "new")), "{actual:?}");
+}
+
+#[test]
+fn rejects_invalid_copy_instructions() {
+    for (line, expected) in [
+        ("COPY none /x", "\"none\": not found"),
+        ("COPY one src /x", "must be a directory"),
+        ("COPY --chmod=9 one /x", "invalid chmod"),
+        ("COPY --chown=nobody one /x", "unable to find user nobody"),
+        ("COPY http://a.example/x /x", "can't be a URL"),
+        ("COPY <<.wh.a /x/\nA\n.wh.a", ".wh."),
+    ] {
+        let error = names(line).unwrap_err().to_string();
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+}

@@ -1,0 +1,120 @@
+//! Fetches what `ADD` names by an address.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use aws_lc_rs::digest::{Context, SHA256};
+use swarm_engine::image::{ImageStore, redirect_policy};
+
+use crate::error::{BuildError, Result};
+
+/// Bytes of the largest file.
+const MAX_DOWNLOAD_SIZE: u64 = 32 << 30;
+/// How long a server may send nothing.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// So many bytes are written between two looks at the room on the disk.
+const DISK_CHECK_INTERVAL: u64 = 64 << 20;
+/// The name of a file whose address has none.
+const UNNAMED: &str = "__unnamed__";
+
+/// Whether a source is an address.
+pub fn is_url(text: &str) -> bool {
+    text.starts_with("http://") || text.starts_with("https://")
+}
+
+/// Fetches a file into a folder on the disk of the images, and gives its name there.
+pub async fn fetch(
+    images: &ImageStore,
+    url: &str,
+    checksum: Option<&str>,
+    dir: &Path,
+) -> Result<String> {
+    let fetch_error =
+        |reason: String| BuildError::Rejected(format!("cannot fetch {url}: {reason}"));
+    let client =
+        reqwest::Client::builder().read_timeout(IDLE_TIMEOUT).connect_timeout(IDLE_TIMEOUT);
+    let client = client
+        .redirect(redirect_policy())
+        .build()
+        .map_err(|error| fetch_error(root_cause(&error)))?;
+    let response = client.get(url).send().await.map_err(|error| fetch_error(root_cause(&error)))?;
+    let mut response = match response.status() {
+        status if status.is_success() => response,
+        status => return Err(fetch_error(format!("the server answers {status}"))),
+    };
+    let name = file_name(url);
+    let path = dir.join(&name);
+    let context = || format!("write {name}");
+    let modified = last_modified(&response);
+    let mut file = File::create_new(&path).map_err(BuildError::io(context()))?;
+    let (mut digest, mut length, mut next_check) = (Context::new(&SHA256), 0, 0);
+    while let Some(chunk) =
+        response.chunk().await.map_err(|error| fetch_error(root_cause(&error)))?
+    {
+        length += chunk.len() as u64;
+        if length > MAX_DOWNLOAD_SIZE {
+            return Err(fetch_error(format!("it is longer than {MAX_DOWNLOAD_SIZE} bytes")));
+        }
+        if length >= next_check {
+            images.check_disk_space()?;
+            next_check = length + DISK_CHECK_INTERVAL;
+        }
+        digest.update(&chunk);
+        file.write_all(&chunk).map_err(BuildError::io(context()))?;
+    }
+    let actual = format!("sha256:{}", hex::encode(digest.finish()));
+    if checksum.is_some_and(|expected| expected != actual) {
+        let expected = checksum.unwrap_or_default();
+        return Err(fetch_error(format!("it has the digest {actual}, expected {expected}")));
+    }
+    file.set_permissions(std::fs::Permissions::from_mode(0o600))
+        .and_then(|()| file.set_modified(modified))
+        .map_err(BuildError::io(context()))?;
+    Ok(name)
+}
+
+/// The last part of an address.
+fn file_name(url: &str) -> String {
+    let path = url.split(['?', '#']).next().unwrap_or_default();
+    let path = path.split_once("://").map_or(path, |(_, rest)| rest);
+    let name = path.split_once('/').and_then(|(_, path)| path.rsplit('/').next());
+    let is_name = |name: &&str| !["", ".", ".."].contains(name) && name.len() <= 255;
+    name.filter(is_name).unwrap_or(UNNAMED).to_owned()
+}
+
+fn last_modified(response: &reqwest::Response) -> SystemTime {
+    let header = response.headers().get(reqwest::header::LAST_MODIFIED);
+    let text = header.and_then(|value| value.to_str().ok());
+    let time = text.and_then(|text| jiff::fmt::rfc2822::parse(text).ok());
+    let seconds = time.and_then(|time| u64::try_from(time.timestamp().as_second()).ok());
+    SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.unwrap_or(0))
+}
+
+/// The innermost reason, which says most.
+fn root_cause(error: &reqwest::Error) -> String {
+    let mut innermost: &dyn std::error::Error = error;
+    while let Some(source) = innermost.source() {
+        innermost = source;
+    }
+    innermost.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_name_is_last_url_segment() {
+        for (url, expected) in [
+            ("https://a.example/x/y.tar.gz?z=1#a", "y.tar.gz"),
+            ("http://a.example/x/", UNNAMED),
+            ("http://a.example", UNNAMED),
+            ("http://a.example/..", UNNAMED),
+        ] {
+            assert_eq!(file_name(url), expected);
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Files for a layer, and the layer's archive.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{lgetxattr, major, minor};
+use swarm_dockerfile::Ignore;
+use swarm_engine::image::{Node, Tree};
+use tar::{Builder, EntryType, Header};
+
+use crate::cache_key::CacheKey;
+use crate::error::{BuildError, Result};
+
+/// Most files that one instruction copies. Each one takes some hundred bytes of memory.
+const MAX_ENTRIES: usize = 2_000_000;
+/// Begins names that mean something in a layer.
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+const CAPABILITY_XATTR: &str = "security.capability";
+/// Most bytes of a file's capabilities.
+const MAX_CAPABILITY_SIZE: usize = 64;
+/// Permissions of folders that nobody has said anything about.
+const DEFAULT_DIR_MODE: u32 = 0o755;
+
+/// What comes to a path.
+#[derive(Debug)]
+struct Entry {
+    content: Content,
+    mode: u32,
+    owner: (u32, u32),
+    /// Seconds since 1970.
+    mtime: u64,
+}
+
+#[derive(Debug)]
+enum Content {
+    Dir,
+    File(Node),
+    Text(Vec<u8>),
+    Link(PathBuf),
+    /// A pipe or device.
+    Special(Node),
+}
+
+/// Files by their paths in the image, each folder before what is in it.
+#[derive(Debug)]
+pub struct Entries {
+    entries: BTreeMap<PathBuf, Entry>,
+    /// What was there before.
+    tree: Tree,
+    /// What new files have instead of their own.
+    pub owner: Option<(u32, u32)>,
+    pub mode: Option<u32>,
+    /// What is left out, relative to each source.
+    pub exclude: Ignore,
+    /// The time of what has none, in seconds since 1970.
+    now: u64,
+}
+
+impl Entries {
+    /// New files on top of others.
+    pub fn new(tree: Tree, now: u64) -> Self {
+        let (entries, exclude) = (BTreeMap::new(), Ignore::default());
+        Self { entries, tree, owner: None, mode: None, exclude, now }
+    }
+
+    /// Makes sure that there is a folder. Gives its path without links, and what was there before.
+    pub fn ensure_dir(&mut self, path: &Path) -> Result<(PathBuf, Option<Node>)> {
+        let context = || format!("find {} in the image", path.display());
+        let walk = self.tree.walk(path, true).map_err(BuildError::io(context()))?;
+        for node in walk.resolved.iter().skip(1) {
+            if !node.is_dir() {
+                let message = format!("cannot copy to non-directory: {}", node.path.display());
+                return Err(BuildError::Rejected(message));
+            }
+            // The layer would change folders above a file if it did not say what they are.
+            if !self.entries.contains_key(&node.path) {
+                let entry = entry_from_node(node, Content::Dir);
+                self.entries.insert(node.path.clone(), entry);
+            }
+        }
+        let mut current = walk.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
+        for name in &walk.missing {
+            current.push(name);
+            if !self.entries.contains_key(&current) {
+                let owner = self.owner.unwrap_or_default();
+                let (content, mtime) = (Content::Dir, self.now);
+                self.insert(
+                    current.clone(),
+                    Entry { content, mode: DEFAULT_DIR_MODE, owner, mtime },
+                )?;
+            }
+        }
+        Ok((current, walk.target().cloned()))
+    }
+
+    /// Whether there is a folder at this path already.
+    pub fn is_dir(&self, path: &Path) -> bool {
+        let in_layer =
+            self.entries.get(path).is_some_and(|entry| matches!(entry.content, Content::Dir));
+        let walk = self.tree.walk(path, true);
+        in_layer || walk.is_ok_and(|walk| walk.target().is_some_and(Node::is_dir))
+    }
+
+    /// Puts a document into a file.
+    pub fn add_text(&mut self, path: &Path, text: Vec<u8>, mode: u32) -> Result<()> {
+        let path = self.file_path(path)?;
+        let (mode, owner) = (self.mode.unwrap_or(mode), self.owner.unwrap_or_default());
+        self.insert(path, Entry { content: Content::Text(text), mode, owner, mtime: self.now })
+    }
+
+    /// Copies a file to this path.
+    pub fn add_file(&mut self, node: &Node, path: &Path) -> Result<()> {
+        let path = self.file_path(path)?;
+        self.add(node, path)
+    }
+
+    /// Copies what is in a folder into the one at this path. A new one gets the attributes of the copied one.
+    pub fn add_dir_contents(&mut self, source: &Node, path: &Path) -> Result<()> {
+        let is_new = !self.is_dir(path);
+        let (path, existing) = self.ensure_dir(path)?;
+        if is_new && path != Path::new("/") {
+            self.add(source, path.clone())?;
+        }
+        self.add_children(source, path, existing, existing_child)
+    }
+
+    /// Puts what an archive has into the folder at this path, in place of whatever is there by the same names.
+    pub fn add_unpacked(&mut self, root: &Node, path: &Path) -> Result<()> {
+        let (path, existing) = self.ensure_dir(path)?;
+        self.add_children(root, path, existing, |dir, name, new| {
+            let existing = find_child(dir, name)?;
+            Ok(existing.filter(|node| node.is_dir() && new.is_dir()))
+        })
+    }
+
+    /// `find` gives the folder that a new one is merged with.
+    fn add_children(
+        &mut self,
+        source: &Node,
+        path: PathBuf,
+        existing: Option<Node>,
+        find: impl Fn(Option<&Node>, &OsString, &Node) -> Result<Option<Node>>,
+    ) -> Result<()> {
+        let mut stack = vec![(source.clone(), path, existing, PathBuf::new())];
+        while let Some((dir, path, existing, relative)) = stack.pop() {
+            let children = Tree::children(&dir)
+                .map_err(BuildError::io(format!("list {}", dir.path.display())))?;
+            for (name, child) in children {
+                let (path, relative) = (path.join(&name), relative.join(&name));
+                if self.exclude.ignores(&relative.to_string_lossy()) {
+                    continue;
+                }
+                let existing = find(existing.as_ref(), &name, &child)?;
+                self.add(&child, path.clone())?;
+                if child.is_dir() {
+                    stack.push((child, path, existing, relative));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The path of a new file without links. One that is there is followed, as by a program that writes to it.
+    fn file_path(&mut self, path: &Path) -> Result<PathBuf> {
+        let context = format!("find {} in the image", path.display());
+        let path = self.tree.walk(path, true).map_err(BuildError::io(context))?.path();
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return Err(BuildError::Rejected(format!("cannot copy a file to {}", path.display())));
+        };
+        let path = self.ensure_dir(parent)?.0.join(name);
+        if self.is_dir(&path) {
+            let message = format!("cannot replace to directory {} with file", path.display());
+            return Err(BuildError::Rejected(message));
+        }
+        Ok(path)
+    }
+
+    fn add(&mut self, node: &Node, path: PathBuf) -> Result<()> {
+        let kind = node.meta.file_type();
+        let content = match () {
+            () if kind.is_dir() => Content::Dir,
+            () if kind.is_file() => Content::File(node.clone()),
+            () if kind.is_symlink() => {
+                let context = format!("read the link {}", node.path.display());
+                Content::Link(
+                    std::fs::read_link(node.host_path()).map_err(BuildError::io(context))?,
+                )
+            }
+            // It means nothing without the program that listens on it.
+            () if kind.is_socket() => return Ok(()),
+            () => Content::Special(node.clone()),
+        };
+        let mut entry = entry_from_node(node, content);
+        entry.owner = self.owner.unwrap_or(entry.owner);
+        entry.mode = self.mode.unwrap_or(entry.mode);
+        self.insert(path, entry)
+    }
+
+    fn insert(&mut self, path: PathBuf, entry: Entry) -> Result<()> {
+        let is_whiteout =
+            path.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT_PREFIX));
+        if is_whiteout {
+            let message =
+                format!("{}: no image can have a name that begins with .wh.", path.display());
+            return Err(BuildError::Rejected(message));
+        }
+        if self.entries.len() >= MAX_ENTRIES {
+            return Err(BuildError::Rejected(format!("more than {MAX_ENTRIES} files")));
+        }
+        let is_dir = matches!(entry.content, Content::Dir);
+        let old = self.entries.insert(path.clone(), entry);
+        if !is_dir && old.is_some_and(|old| matches!(old.content, Content::Dir)) {
+            self.entries.retain(|other, _| other == &path || !other.starts_with(&path));
+        }
+        Ok(())
+    }
+
+    /// Adds all that matters of the files to a key. Their times do not.
+    pub fn hash_into(&self, key: &mut CacheKey) -> Result<()> {
+        for (path, entry) in &self.entries {
+            key.add(path.as_os_str().as_bytes());
+            let (uid, gid) = entry.owner;
+            key.add(format!("{:o} {uid} {gid}", entry.mode));
+            match &entry.content {
+                Content::Dir => key.add("folder"),
+                Content::Text(text) => key.add(text),
+                Content::Link(target) => key.add(target.as_os_str().as_bytes()),
+                Content::Special(node) => key.add(format!("device {}", node.meta.rdev())),
+                Content::File(node) => {
+                    let context = format!("read {}", node.path.display());
+                    let digest = digest(node).map_err(BuildError::io(context))?;
+                    key.add(digest);
+                    key.add(capability(node).unwrap_or_default());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the archive. No file in it is newer than `newest`, in seconds since 1970. Blocks.
+    pub fn write(&self, output: impl Write, max_mtime: Option<u64>) -> io::Result<()> {
+        let mut tar = Builder::new(BufWriter::new(output));
+        for (path, entry) in &self.entries {
+            let path = path.strip_prefix("/").unwrap_or(path);
+            let mut header = Header::new_gnu();
+            header.set_mode(entry.mode);
+            header.set_uid(entry.owner.0.into());
+            header.set_gid(entry.owner.1.into());
+            header.set_mtime(max_mtime.map_or(entry.mtime, |max_mtime| max_mtime.min(entry.mtime)));
+            header.set_size(0);
+            match &entry.content {
+                Content::Dir => {
+                    header.set_entry_type(EntryType::Directory);
+                    tar.append_data(&mut header, path, io::empty())?;
+                }
+                Content::Link(target) => {
+                    header.set_entry_type(EntryType::Symlink);
+                    tar.append_link(&mut header, path, target)?;
+                }
+                Content::Text(text) => {
+                    header.set_size(text.len() as u64);
+                    tar.append_data(&mut header, path, text.as_slice())?;
+                }
+                Content::File(node) => {
+                    if let Some(value) = capability(node) {
+                        let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
+                        tar.append_pax_extensions([(name.as_str(), value.as_slice())])?;
+                    }
+                    let length = node.meta.len();
+                    header.set_size(length);
+                    let content = node.open()?.take(length);
+                    tar.append_data(&mut header, path, content)?;
+                }
+                Content::Special(node) => {
+                    let kind = node.meta.file_type();
+                    header.set_entry_type(match () {
+                        () if kind.is_fifo() => EntryType::Fifo,
+                        () if kind.is_block_device() => EntryType::Block,
+                        () => EntryType::Char,
+                    });
+                    header.set_device_major(major(node.meta.rdev()))?;
+                    header.set_device_minor(minor(node.meta.rdev()))?;
+                    tar.append_data(&mut header, path, io::empty())?;
+                }
+            }
+        }
+        tar.into_inner()?.flush()
+    }
+}
+
+fn entry_from_node(node: &Node, content: Content) -> Entry {
+    let meta = &node.meta;
+    let mtime = u64::try_from(meta.mtime()).unwrap_or(0);
+    Entry { content, mode: meta.mode() & 0o7777, owner: (meta.uid(), meta.gid()), mtime }
+}
+
+/// What was where a file is copied to. Files do not take the place of folders, nor the other way round.
+fn existing_child(dir: Option<&Node>, name: &OsString, new: &Node) -> Result<Option<Node>> {
+    let existing = find_child(dir, name)?;
+    let Some(node) = &existing else { return Ok(None) };
+    let path = node.path.display();
+    match (node.is_dir(), new.is_dir()) {
+        (true, false) => {
+            Err(BuildError::Rejected(format!("cannot replace to directory {path} with file")))
+        }
+        (false, true) => Err(BuildError::Rejected(format!("cannot copy to non-directory: {path}"))),
+        _ => Ok(existing),
+    }
+}
+
+fn find_child(dir: Option<&Node>, name: &OsString) -> Result<Option<Node>> {
+    let Some(dir) = dir else { return Ok(None) };
+    let context = format!("look into {}", dir.path.display());
+    Tree::child(dir, name).map_err(BuildError::io(context))
+}
+
+fn digest(node: &Node) -> io::Result<String> {
+    let mut key = CacheKey::new("file");
+    let (mut file, mut chunk) = (node.open()?, vec![0; 128 << 10]);
+    loop {
+        match file.read(&mut chunk)? {
+            0 => return Ok(key.finish()),
+            count => key.add(&chunk[..count]),
+        }
+    }
+}
+
+/// What the file may do more than its user.
+fn capability(node: &Node) -> Option<Vec<u8>> {
+    let mut value = vec![0; MAX_CAPABILITY_SIZE];
+    let length = lgetxattr(node.host_path(), CAPABILITY_XATTR, &mut value[..]).ok()?;
+    value.truncate(length);
+    Some(value)
+}

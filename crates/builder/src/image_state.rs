@@ -1,0 +1,269 @@
+//! An image that is being made.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use swarm_dockerfile::{Command, Healthcheck, Instruction};
+use swarm_engine::image::{self, Empty, History, Image, ImageConfig, Layer, Platform};
+use swarm_engine::{DEFAULT_PATH, signal};
+
+/// The shell of images that name none.
+const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
+/// Most bytes of the texts of an image's configuration. Each stage has its own, and each line of a Dockerfile may double it.
+const MAX_CONFIG_SIZE: usize = 2 << 20;
+
+/// The image as the steps so far have made it.
+#[derive(Debug, Clone, Default)]
+pub struct ImageState {
+    pub layers: Vec<Layer>,
+    pub config: ImageConfig,
+    pub history: Vec<History>,
+    /// The time in RFC 3339 at which its newest layer was made.
+    pub created: Option<String>,
+    pub author: String,
+    /// What its files are for, if they are of an image.
+    pub platform: Option<Platform>,
+    /// Variables of `ARG`. Those that `ENV` has set since are not among them.
+    pub arguments: BTreeMap<String, String>,
+    /// Whether this stage has said what runs, and not only its base.
+    has_command: bool,
+}
+
+impl ImageState {
+    /// What is built on nothing.
+    pub fn scratch() -> Self {
+        let mut state = Self::default();
+        state.config.env.push(DEFAULT_PATH.to_owned());
+        state.config.working_dir = "/".to_owned();
+        state
+    }
+
+    /// What is built on an image.
+    pub fn from_image(image: Image) -> Self {
+        let mut history = image.history;
+        // Images that were imported do not say how. The next layers must be found beside their steps all the same.
+        let layer_entries = history.iter().filter(|entry| !entry.empty_layer).count();
+        let step = History { created: image.created.clone(), ..History::default() };
+        let missing = image.layers.len().saturating_sub(layer_entries);
+        history.splice(..0, std::iter::repeat_n(step, missing));
+        Self {
+            layers: image.layers,
+            config: image.config,
+            history,
+            created: image.created,
+            platform: Some(image.platform),
+            ..Self::default()
+        }
+    }
+
+    /// What is built on another stage, whose variables stay.
+    pub fn from_stage(stage: &Self) -> Self {
+        Self { has_command: false, ..stage.clone() }
+    }
+
+    /// What is built on the result of another build, whose variables do not come with it.
+    pub fn from_result(result: &Self) -> Self {
+        Self { arguments: BTreeMap::new(), ..Self::from_stage(result) }
+    }
+
+    /// The digest of all layers; empty if there is none.
+    pub fn chain_id(&self) -> &str {
+        self.layers.last().map_or("", |layer| &layer.chain_id)
+    }
+
+    /// The value of a variable for instructions.
+    pub fn variable(&self, name: &str) -> Option<String> {
+        let from_env = || {
+            let mut vars = self.config.env.iter().filter_map(|variable| variable.split_once('='));
+            vars.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
+        };
+        self.arguments.get(name).cloned().or_else(from_env)
+    }
+
+    /// A program with its arguments.
+    pub fn command_args(&self, command: Command) -> Vec<String> {
+        match command {
+            Command::Exec(args) => args,
+            Command::Shell(line) => {
+                let mut args = match self.config.shell.is_empty() {
+                    true => DEFAULT_SHELL.map(str::to_owned).to_vec(),
+                    false => self.config.shell.clone(),
+                };
+                args.push(line);
+                args
+            }
+        }
+    }
+
+    /// A path as the working directory makes it whole.
+    pub fn resolve_path(&self, resolve_path: &str) -> PathBuf {
+        clean(&Path::new("/").join(&self.config.working_dir).join(resolve_path))
+    }
+
+    /// Carries out an instruction that changes no file.
+    pub fn apply(&mut self, instruction: Instruction) -> Result<(), String> {
+        match instruction {
+            Instruction::Cmd(command) => {
+                (self.config.cmd, self.has_command) = (self.command_args(command), true);
+            }
+            Instruction::Entrypoint(command) => {
+                self.config.entrypoint = self.command_args(command);
+                if !self.has_command {
+                    self.config.cmd.clear();
+                }
+            }
+            Instruction::Env(pairs) => {
+                for (name, value) in pairs {
+                    self.arguments.remove(&name);
+                    self.config.set_variable(format!("{name}={value}"))?;
+                }
+            }
+            Instruction::Expose(ports) => {
+                ports.iter().try_for_each(|port| self.config.expose(port))?;
+            }
+            Instruction::Healthcheck(check) => {
+                self.config.healthcheck = Some(self.healthcheck(check));
+            }
+            Instruction::Label(pairs) => self.config.labels.extend(pairs),
+            Instruction::Maintainer(name) => self.author = name,
+            Instruction::Onbuild(text) => self.config.on_build.push(text),
+            Instruction::Shell(args) => self.config.shell = args,
+            Instruction::StopSignal(name) => {
+                signal(&name)?;
+                self.config.stop_signal = name;
+            }
+            Instruction::User(name) => self.config.user = name,
+            Instruction::Volume(paths) => {
+                let absolute =
+                    |path: &String| self.resolve_path(path).to_string_lossy().into_owned();
+                let paths: Vec<String> = paths.iter().map(absolute).collect();
+                self.config.volumes.extend(paths.into_iter().map(|path| (path, Empty {})));
+            }
+            Instruction::Workdir(path) => {
+                self.config.working_dir = self.resolve_path(&path).to_string_lossy().into_owned();
+            }
+            Instruction::Add(_)
+            | Instruction::Arg(_)
+            | Instruction::Copy(_)
+            | Instruction::Run(_) => {}
+        }
+        self.check_config_size()
+    }
+
+    /// Bytes of all texts, those of its history too.
+    pub fn metadata_size(&self) -> usize {
+        let steps = self.history.iter().map(|step| step.created_by.len() + step.comment.len());
+        self.config_size() + steps.sum::<usize>()
+    }
+
+    /// Bytes of its configuration's texts.
+    fn config_size(&self) -> usize {
+        let config = &self.config;
+        let lists = [&config.env, &config.cmd, &config.entrypoint, &config.shell, &config.on_build];
+        let strings = config.volumes.keys().chain([&config.user, &config.working_dir]);
+        let lengths = lists.into_iter().flatten().chain(strings).map(String::len);
+        let pairs = config.labels.iter().chain(&self.arguments);
+        lengths.chain(pairs.map(|(name, value)| name.len() + value.len())).sum()
+    }
+
+    fn check_config_size(&self) -> Result<(), String> {
+        match self.config_size() {
+            0..=MAX_CONFIG_SIZE => Ok(()),
+            _ => Err(format!("the image's configuration is longer than {MAX_CONFIG_SIZE} bytes")),
+        }
+    }
+
+    fn healthcheck(&self, check: Option<Healthcheck>) -> image::Healthcheck {
+        let Some(check) = check else {
+            return image::Healthcheck { test: vec!["NONE".to_owned()], ..Default::default() };
+        };
+        let test = match check.command {
+            Command::Exec(args) => [vec!["CMD".to_owned()], args].concat(),
+            Command::Shell(line) => vec!["CMD-SHELL".to_owned(), line],
+        };
+        (&swarm_engine::Healthcheck {
+            test,
+            interval: check.interval,
+            timeout: check.timeout,
+            start_period: check.start_period,
+            start_interval: check.start_interval,
+            retries: check.retries,
+        })
+            .into()
+    }
+}
+
+/// A whole path without `.` and `..`.
+pub fn clean(path: &Path) -> PathBuf {
+    let mut clean = PathBuf::from("/");
+    for part in path.components() {
+        match part {
+            Component::Normal(name) => clean.push(name),
+            Component::ParentDir => drop(clean.pop()),
+            _ => {}
+        }
+    }
+    clean
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_dockerfile::Dockerfile;
+
+    use super::*;
+
+    fn apply_all(text: &str, mut state: ImageState) -> ImageState {
+        let file = Dockerfile::parse(&format!("FROM a\n{text}")).unwrap();
+        for step in file.stages[0].steps.clone() {
+            let lookup = |name: &str| state.variable(name);
+            let instruction = step.instruction.expand('\\', &lookup).unwrap();
+            state.apply(instruction).unwrap();
+        }
+        state
+    }
+
+    #[test]
+    fn instructions_update_image_config() {
+        let text = "ENV A=1 B=\"x y\"\nENV A=$A$B\nWORKDIR /a/b\nWORKDIR ../c\nEXPOSE 80 53/udp\n\
+                    VOLUME data\nLABEL k='v w'\nUSER u\nSTOPSIGNAL SIGINT\nCMD echo $A\n\
+                    SHELL [\"/bin/ash\", \"-ec\"]\nENTRYPOINT exec me\nONBUILD RUN x";
+        let config = apply_all(text, ImageState::default()).config;
+        assert_eq!(config.env, ["A=1x y", "B=x y"]);
+        assert_eq!((config.working_dir.as_str(), config.user.as_str()), ("/a/c", "u"));
+        assert!(config.exposed_ports.contains_key("53/udp"));
+        assert!(config.volumes.contains_key("/a/c/data"));
+        assert_eq!(config.cmd, ["/bin/sh", "-c", "echo $A"]);
+        assert_eq!(config.entrypoint, ["/bin/ash", "-ec", "exec me"]);
+        assert_eq!((config.labels["k"].as_str(), config.on_build.len()), ("v w", 1));
+    }
+
+    #[test]
+    fn last_variable_definition_wins() {
+        let mut state = apply_all("ENV A=1", ImageState::scratch());
+        assert!(state.variable("PATH").is_some_and(|path| path.ends_with(":/bin")));
+        state.arguments.insert("A".into(), "2".into());
+        assert_eq!(state.variable("A").as_deref(), Some("2"));
+        let state = apply_all("ENV A=3$A", state);
+        assert_eq!((state.variable("A").as_deref(), state.arguments.len()), (Some("32"), 0));
+    }
+
+    #[test]
+    fn rejects_oversized_config() {
+        let mut state = ImageState::default();
+        let label =
+            |index: usize| Instruction::Label(vec![(format!("l{index}"), "x".repeat(1 << 20))]);
+        state.apply(label(0)).unwrap();
+        let error = state.apply(label(1)).unwrap_err();
+        assert!(error.contains("longer than 2097152 bytes"), "{error}");
+    }
+
+    #[test]
+    fn entrypoint_clears_inherited_cmd() {
+        let base = apply_all("CMD old", ImageState::default());
+        let inherited = apply_all("ENTRYPOINT [\"new\"]", ImageState::from_stage(&base)).config;
+        assert!(inherited.cmd.is_empty());
+        let overridden =
+            apply_all("CMD own\nENTRYPOINT [\"new\"]", ImageState::from_stage(&base)).config;
+        assert_eq!(overridden.cmd[2], "own");
+    }
+}

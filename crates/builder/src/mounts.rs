@@ -1,0 +1,261 @@
+//! `RUN --mount`: what a command sees beside the files of its image.
+
+mod parse;
+mod ssh;
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use swarm_engine::image::{Node, TempDir, Tree};
+use swarm_engine::{Mount, MountKind, Propagation, SecretEnv, SecretFile};
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinSet;
+
+use self::parse::{Kind, MountSpec, Sharing};
+use crate::cache_key::CacheKey;
+use crate::entries::Entries;
+use crate::error::{BuildError, Result, blocking};
+use crate::image_state::clean;
+use crate::stage::{Stage, missing_paths};
+
+/// Folder of a cache's content, and the file beside it that says whose it is.
+pub(crate) const CONTENT_DIR: &str = "content";
+pub(crate) const ID_FILE: &str = "about";
+
+/// Begins the paths of sockets of ssh agents.
+const SSH_SOCKET_PREFIX: &str = "/run/buildkit/ssh_agent";
+
+/// A mount whose source was found.
+pub(crate) struct PlannedMount {
+    spec: MountSpec,
+    target: PathBuf,
+    source: Option<Node>,
+}
+
+/// What a container gets.
+#[derive(Default)]
+pub(crate) struct Mounts {
+    pub mounts: Vec<Mount>,
+    pub files: Vec<SecretFile>,
+    pub env: Vec<String>,
+    pub secret_env: SecretEnv,
+    /// Paths that exist only because something is mounted there.
+    pub mount_points: Vec<PathBuf>,
+    /// Kept until the command has ended.
+    _dirs: Vec<TempDir>,
+    _locks: Vec<OwnedMutexGuard<()>>,
+    /// What passes on what commands say to ssh agents.
+    _agents: JoinSet<()>,
+}
+
+impl Stage {
+    /// Finds the sources of mounts, and adds to the key what they have.
+    pub(crate) async fn plan_mounts(
+        &self,
+        options: &[String],
+        key: &mut CacheKey,
+    ) -> Result<Vec<PlannedMount>> {
+        let (mut planned, mut agents) = (Vec::new(), 0);
+        for text in options {
+            let mut spec = MountSpec::parse(text).map_err(BuildError::Rejected)?;
+            if spec.kind == Kind::Ssh {
+                if spec.target.is_empty() {
+                    spec.target = format!("{SSH_SOCKET_PREFIX}.{agents}");
+                }
+                agents += 1;
+            }
+            key.add(text);
+            let target = clean(&self.state.resolve_path(&spec.target));
+            if spec.kind != Kind::Bind {
+                planned.push(PlannedMount { spec, target, source: None });
+                continue;
+            }
+            let tree = match &spec.from {
+                Some(from) => self.source_tree(from).await?,
+                None => self.session.context.tree(),
+            };
+            let source = spec.source.clone();
+            let lookup = blocking(move || {
+                let context = format!("find {source}");
+                let walk = tree.walk(Path::new(&source), true).map_err(BuildError::io(context))?;
+                let missing =
+                    || BuildError::Rejected(format!("mount source \"{source}\" not found"));
+                let node = walk.target().cloned().ok_or_else(missing)?;
+                let mut content = CacheKey::new("mount");
+                entries_for(&node)?.hash_into(&mut content)?;
+                Ok((node, content.finish()))
+            });
+            let (node, content) = lookup.await?;
+            key.add(content);
+            planned.push(PlannedMount { spec, target, source: Some(node) });
+        }
+        Ok(planned)
+    }
+
+    /// Makes everything ready for a container with these files.
+    pub(crate) async fn open_mounts(
+        &self,
+        planned: Vec<PlannedMount>,
+        tree: &Tree,
+    ) -> Result<Mounts> {
+        let mut mounts = Mounts::default();
+        for PlannedMount { spec, target, source } in planned {
+            let needs_mount_point = match spec.kind {
+                Kind::Secret => spec.env.is_none(),
+                Kind::Ssh => self.session.credentials.has_agent(spec.agent_id()).await,
+                _ => true,
+            };
+            if needs_mount_point {
+                let (tree, target) = (tree.clone(), target.clone());
+                mounts.mount_points.extend(blocking(move || missing_paths(&tree, &target)).await?);
+            }
+            match (&spec.kind, source) {
+                (Kind::Bind, Some(node)) => {
+                    let source = self.bind_source(node, spec.is_writable, &mut mounts).await?;
+                    mounts.mounts.push(bind(source, target, !spec.is_writable));
+                }
+                (Kind::Bind, None) => {}
+                (Kind::Cache, _) => {
+                    let source = self.cache_dir(&spec, &target, &mut mounts).await?;
+                    mounts.mounts.push(bind(source, target, spec.is_read_only));
+                }
+                (Kind::Tmpfs, _) => {
+                    let kind =
+                        MountKind::Tmpfs { size: spec.size, mode: None, options: Vec::new() };
+                    mounts.mounts.push(Mount { target, kind });
+                }
+                (Kind::Secret, _) => self.add_secret(&spec, target, &mut mounts).await?,
+                (Kind::Ssh, _) if needs_mount_point => {
+                    self.add_ssh_agent(&spec, target, &mut mounts)?
+                }
+                (Kind::Ssh, _) if spec.is_required => {
+                    let id = spec.agent_id();
+                    let message =
+                        format!("no ssh agent {id}: the client has sent none by this name");
+                    return Err(BuildError::Rejected(message));
+                }
+                (Kind::Ssh, _) => {}
+            }
+        }
+        Ok(mounts)
+    }
+
+    /// A path of the host with these files. Whoever may write gets a copy.
+    async fn bind_source(
+        &self,
+        node: Node,
+        is_writable: bool,
+        mounts: &mut Mounts,
+    ) -> Result<PathBuf> {
+        if node.is_single_layer() && !is_writable {
+            return Ok(node.host_path().to_owned());
+        }
+        let (dir, images) =
+            (self.session.images().create_temp_dir()?, self.session.images().clone());
+        let path = dir.path().to_owned();
+        let (reader, writer) = std::io::pipe().map_err(BuildError::io("copy files for a mount"))?;
+        let is_dir = node.is_dir();
+        let write = blocking(move || {
+            let entries = entries_for(&node)?;
+            entries.write(writer, None).map_err(BuildError::io("copy files for a mount"))
+        });
+        let (write_result, unpack_result) = tokio::join!(write, images.unpack(reader, &path, true));
+        write_result?;
+        unpack_result?;
+        mounts._dirs.push(dir);
+        Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
+    }
+
+    /// The folder of a cache, which later builds find again.
+    async fn cache_dir(
+        &self,
+        spec: &MountSpec,
+        target: &Path,
+        mounts: &mut Mounts,
+    ) -> Result<PathBuf> {
+        let builder = &self.session.builder;
+        let id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
+        let name = CacheKey::new("cache").with(&id).finish();
+        let lock = builder.cache_lock(&name);
+        match spec.sharing {
+            Sharing::Shared => {}
+            Sharing::Locked => mounts._locks.push(lock.lock_owned().await),
+            Sharing::Private => match lock.try_lock_owned() {
+                Ok(lock) => mounts._locks.push(lock),
+                // Another build has it, so this one begins with an empty folder.
+                Err(_) => {
+                    let dir = self.session.images().create_temp_dir()?;
+                    let path = dir.path().to_owned();
+                    mounts._dirs.push(dir);
+                    return Ok(path);
+                }
+            },
+        }
+        let (dir, mode, owner) = (builder.caches.join(name), spec.mode, spec.owner);
+        blocking(move || {
+            let content = dir.join(CONTENT_DIR);
+            let create = || -> std::io::Result<()> {
+                fs::create_dir_all(&dir)?;
+                fs::write(dir.join(ID_FILE), &id)?;
+                if !content.exists() {
+                    fs::create_dir(&content)?;
+                    fs::set_permissions(
+                        &content,
+                        PermissionsExt::from_mode(mode.unwrap_or(0o755)),
+                    )?;
+                    chown(&content, Some(owner.0), Some(owner.1))?;
+                }
+                Ok(())
+            };
+            create().map_err(BuildError::io(format!("make the cache {id}")))?;
+            Ok(content)
+        })
+        .await
+    }
+
+    async fn add_secret(
+        &self,
+        spec: &MountSpec,
+        target: PathBuf,
+        mounts: &mut Mounts,
+    ) -> Result<()> {
+        let id = spec.id.clone().unwrap_or_default();
+        let Some(data) = self.session.credentials.secret(&id).await? else {
+            let message = format!("secret {id} not found: the client has sent none by this name");
+            return if spec.is_required { Err(BuildError::Rejected(message)) } else { Ok(()) };
+        };
+        if let Some(name) = &spec.env {
+            let value = String::from_utf8_lossy(&data);
+            if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+                return Err(BuildError::Rejected(format!(
+                    "secret {id} cannot be the variable {name:?}: expected a name without \"=\", \
+                     and no NUL byte in the name or the value"
+                )));
+            }
+            mounts.secret_env.0.push(format!("{name}={value}"));
+            return Ok(());
+        }
+        let ((uid, gid), mode) = (spec.owner, spec.mode.unwrap_or(0o400));
+        mounts.files.push(SecretFile { target, uid, gid, mode, data });
+        Ok(())
+    }
+}
+
+/// The name of a single file in the folder that it is copied to.
+const SINGLE_FILE_NAME: &str = "file";
+
+/// All files of a folder, or a file by itself.
+fn entries_for(node: &Node) -> Result<Entries> {
+    let mut entries = Entries::new(Tree::default(), 0);
+    match node.is_dir() {
+        true => entries.add_dir_contents(node, Path::new("/"))?,
+        false => entries.add_file(node, &Path::new("/").join(SINGLE_FILE_NAME))?,
+    }
+    Ok(entries)
+}
+
+fn bind(source: PathBuf, target: PathBuf, read_only: bool) -> Mount {
+    let propagation = Propagation::Rprivate;
+    Mount { target, kind: MountKind::Bind { source, read_only, propagation, recursive: false } }
+}

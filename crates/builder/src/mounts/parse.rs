@@ -1,0 +1,185 @@
+//! The text of `RUN --mount`.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Bind,
+    Cache,
+    Tmpfs,
+    Secret,
+    Ssh,
+}
+
+/// Whether several builds may use a cache at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sharing {
+    Shared,
+    /// Each one has its own.
+    Private,
+    /// One waits for the other.
+    Locked,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountSpec {
+    pub kind: Kind,
+    pub target: String,
+    pub source: String,
+    pub from: Option<String>,
+    pub id: Option<String>,
+    pub is_writable: bool,
+    pub is_read_only: bool,
+    pub is_required: bool,
+    pub sharing: Sharing,
+    pub mode: Option<u32>,
+    pub owner: (u32, u32),
+    pub size: Option<u64>,
+    /// The variable that has a secret instead of a file.
+    pub env: Option<String>,
+}
+
+impl MountSpec {
+    /// Reads `type=cache,target=/x,…`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut spec = Self {
+            kind: parse_kind(text)?,
+            target: String::new(),
+            source: "/".to_owned(),
+            from: None,
+            id: None,
+            is_writable: false,
+            is_read_only: false,
+            is_required: false,
+            sharing: Sharing::Shared,
+            mode: None,
+            owner: (0, 0),
+            size: None,
+            env: None,
+        };
+        for field in text.split(',').map(str::trim).filter(|field| !field.is_empty()) {
+            let (name, value) = field.split_once('=').unwrap_or((field, ""));
+            spec.set(&name.to_ascii_lowercase(), value)?;
+        }
+        spec.finalize()
+    }
+
+    /// The id of the ssh agent.
+    pub fn agent_id(&self) -> &str {
+        self.id.as_deref().unwrap_or("default")
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        use Kind::{Bind, Cache, Secret, Ssh, Tmpfs};
+        let parse_bool = || match value {
+            "" | "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(format!("invalid value for {name}: {value}")),
+        };
+        let number = |radix| {
+            u32::from_str_radix(value, radix).map_err(|_| format!("invalid {name} '{value}'"))
+        };
+        let text = value.to_owned();
+        match (name, self.kind) {
+            ("type", _) => {}
+            ("target" | "dst" | "destination", _) => self.target = text,
+            ("source" | "src", Bind) => self.source = text,
+            ("from", Bind) => self.from = Some(text),
+            ("rw" | "readwrite", Bind) => self.is_writable = parse_bool()?,
+            ("ro" | "readonly", Bind) => self.is_writable = !parse_bool()?,
+            ("ro" | "readonly", Cache) => self.is_read_only = parse_bool()?,
+            ("rw" | "readwrite", Cache) => self.is_read_only = !parse_bool()?,
+            ("id", Cache | Secret | Ssh) => self.id = Some(text),
+            ("sharing", Cache) => {
+                self.sharing = match value {
+                    "shared" => Sharing::Shared,
+                    "private" => Sharing::Private,
+                    "locked" => Sharing::Locked,
+                    _ => return Err(format!("unsupported sharing value \"{value}\"")),
+                }
+            }
+            ("required", Secret | Ssh) => self.is_required = parse_bool()?,
+            ("env", Secret) => self.env = Some(text),
+            ("mode", Cache | Secret | Ssh) => self.mode = Some(number(8)?),
+            ("uid", Cache | Secret | Ssh) => self.owner.0 = number(10)?,
+            ("gid", Cache | Secret | Ssh) => self.owner.1 = number(10)?,
+            ("size", Tmpfs) => self.size = Some(parse_size(value)?),
+            _ => return Err(format!("unexpected or unsupported key '{name}' in mount")),
+        }
+        Ok(())
+    }
+
+    /// Adds what follows from the rest.
+    fn finalize(mut self) -> Result<Self, String> {
+        if self.kind == Kind::Secret {
+            if self.id.is_none() {
+                self.id = self.target.rsplit('/').next().map(str::to_owned);
+            }
+            let id = self.id.clone().filter(|id| !id.is_empty());
+            let id = id.ok_or("a mount of type secret needs an id or a target")?;
+            if self.target.is_empty() {
+                self.target = format!("/run/secrets/{id}");
+            }
+        }
+        match self.target.is_empty() && self.kind != Kind::Ssh {
+            true => Err("a mount needs a target".to_owned()),
+            false => Ok(self),
+        }
+    }
+}
+
+fn parse_kind(text: &str) -> Result<Kind, String> {
+    let name = text.split(',').find_map(|field| field.trim().strip_prefix("type="));
+    match name.unwrap_or("bind") {
+        "bind" => Ok(Kind::Bind),
+        "cache" => Ok(Kind::Cache),
+        "tmpfs" => Ok(Kind::Tmpfs),
+        "secret" => Ok(Kind::Secret),
+        "ssh" => Ok(Kind::Ssh),
+        other => Err(format!("unsupported mount type \"{other}\"")),
+    }
+}
+
+/// Bytes, as `512m`.
+fn parse_size(text: &str) -> Result<u64, String> {
+    let lower = text.to_ascii_lowercase();
+    let unit = lower.trim_end_matches('b').trim_end_matches('i');
+    let (number, factor) = match unit.char_indices().last() {
+        Some((index, 'k')) => (&unit[..index], 1 << 10),
+        Some((index, 'm')) => (&unit[..index], 1 << 20),
+        Some((index, 'g')) => (&unit[..index], 1 << 30),
+        _ => (unit, 1_u64),
+    };
+    let number: Option<u64> = number.parse().ok();
+    number.and_then(|n| n.checked_mul(factor)).ok_or_else(|| format!("invalid size '{text}'"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_mounts_with_defaults() {
+        let cache =
+            MountSpec::parse("type=cache,target=/c,sharing=locked,uid=5,mode=0700").unwrap();
+        assert_eq!((cache.kind, cache.sharing), (Kind::Cache, Sharing::Locked));
+        assert_eq!((cache.owner, cache.mode), ((5, 0), Some(0o700)));
+        let bind = MountSpec::parse("source=a,dst=/b,rw").unwrap();
+        assert!(bind.kind == Kind::Bind && bind.is_writable && bind.source == "a");
+        let secret = MountSpec::parse("type=secret,id=key").unwrap();
+        assert_eq!(secret.target, "/run/secrets/key");
+        assert_eq!(MountSpec::parse("type=tmpfs,target=/t,size=64m").unwrap().size, Some(64 << 20));
+    }
+
+    #[test]
+    fn rejects_invalid_mount_options() {
+        for (text, expected) in [
+            ("type=volume,target=/x", "\"volume\""),
+            ("type=cache,target=/x,from=y", "'from'"),
+            ("type=cache", "needs a target"),
+            ("type=secret", "needs an id"),
+            ("type=cache,target=/x,sharing=all", "\"all\""),
+        ] {
+            let error = MountSpec::parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! A socket in the container at which the client's ssh agent answers.
+
+use std::fs::{File, Permissions};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::PathBuf;
+
+use tokio::net::UnixListener;
+use tokio::task::JoinSet;
+
+use super::parse::MountSpec;
+use super::{Mounts, bind};
+use crate::error::{BuildError, Result};
+use crate::stage::Stage;
+
+/// The name of the socket in its folder on the host.
+const SOCKET: &str = "agent";
+/// Programs of a command that speak with the agent at a time. Others wait.
+const MAX_CONNECTIONS: usize = 16;
+/// The variable by which programs find an agent.
+const AUTH_SOCK_VAR: &str = "SSH_AUTH_SOCK";
+/// Who may use the socket, unless the Dockerfile says so.
+const DEFAULT_MODE: u32 = 0o600;
+
+impl Stage {
+    /// Opens the socket. It is answered until the mounts are dropped.
+    pub(super) fn add_ssh_agent(
+        &self,
+        spec: &MountSpec,
+        target: PathBuf,
+        mounts: &mut Mounts,
+    ) -> Result<()> {
+        let dir = self.session.images().create_temp_dir()?;
+        let path = dir.path().join(SOCKET);
+        let context = || "open a socket for an ssh agent";
+        // The kernel takes short paths of sockets only.
+        let dir_fd = File::open(dir.path()).map_err(BuildError::io(context()))?;
+        let short_path = format!("/proc/self/fd/{}/{SOCKET}", dir_fd.as_raw_fd());
+        let listener = UnixListener::bind(short_path).map_err(BuildError::io(context()))?;
+        let (mode, (uid, gid)) = (spec.mode.unwrap_or(DEFAULT_MODE), spec.owner);
+        std::fs::set_permissions(&path, Permissions::from_mode(mode))
+            .and_then(|()| chown(&path, Some(uid), Some(gid)))
+            .map_err(BuildError::io(context()))?;
+        let (credentials, id) = (self.session.credentials.clone(), spec.agent_id().to_owned());
+        mounts._agents.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                if connections.len() >= MAX_CONNECTIONS {
+                    connections.join_next().await;
+                }
+                let (credentials, id) = (credentials.clone(), id.clone());
+                connections.spawn(async move { credentials.forward_agent(&id, stream).await });
+            }
+        });
+        if !mounts.env.iter().any(|variable| variable.starts_with(AUTH_SOCK_VAR)) {
+            mounts.env.push(format!("{AUTH_SOCK_VAR}={}", target.display()));
+        }
+        mounts.mounts.push(bind(path, target, false));
+        mounts._dirs.push(dir);
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! `RUN`: a command changes the files of the image, in a container of its own.
+
+use std::path::PathBuf;
+
+use swarm_dockerfile::{Command, Heredoc, Run};
+use swarm_engine::image::{ImageConfig, Layer};
+use swarm_engine::{ContainerSpec, LogLimits, RemoveVolumes, Rootfs, SecretFile};
+use swarm_standalone::Containers;
+use swarm_standalone::host_config::{NetworkMode, Settings};
+use zeroize::Zeroizing;
+
+use crate::cache::truncate_created_by;
+use crate::cache_key::CacheKey;
+use crate::emulation;
+use crate::entitlement::Entitlement;
+use crate::error::{BuildError, Result};
+use crate::events::EventKind;
+use crate::mounts::Mounts;
+use crate::stage::Stage;
+
+/// The name that a command finds its machine by. An id would make images differ that are built alike.
+const HOSTNAME: &str = "build";
+/// The file of a document that names its own interpreter.
+const SCRIPT_PATH: &str = "/dev/shm/script";
+
+/// A command, and the document that it runs as a program.
+struct Invocation {
+    args: Vec<String>,
+    script: Option<String>,
+}
+
+impl Stage {
+    /// Carries an instruction out. Gives whether it was made before.
+    pub(crate) async fn run(&mut self, run: Run) -> Result<bool> {
+        let settings = self.settings(&run)?;
+        let mut key = CacheKey::new("run").with(self.state.chain_id());
+        let planned = self.plan_mounts(&run.mounts, &mut key).await?;
+        let Invocation { args, script } = self.invocation(run);
+        let build_args = self.arguments();
+        let config = &self.state.config;
+        let key = key
+            .with_all(&args)
+            .with(script.as_deref().unwrap_or_default())
+            .with_all(&config.env)
+            .with_all(&build_args)
+            .with(&config.user)
+            .with(&config.working_dir)
+            .with(format!("{:?}", settings.network));
+        let key = self.finish_key(key);
+        let command = args.join(" ");
+        let created_by = match build_args.as_slice() {
+            [] => format!("RUN {command}"),
+            build_args => format!(
+                "RUN |{} {} {command}",
+                build_args.len(),
+                truncate_created_by(build_args.join(" "))
+            ),
+        };
+        if self.apply_cached(&key, &created_by).await? {
+            return Ok(true);
+        }
+        emulation::check(self.state.platform.as_ref().unwrap_or(&self.session.platform)).await?;
+        let mut mounts = self.open_mounts(planned, &self.tree().await?).await?;
+        if let Some(text) = script {
+            let (target, data) = (PathBuf::from(SCRIPT_PATH), Zeroizing::new(text.into_bytes()));
+            mounts.files.push(SecretFile { target, uid: 0, gid: 0, mode: 0o555, data });
+        }
+        let env = self.proxies().chain(build_args).chain(std::mem::take(&mut mounts.env)).collect();
+        let layer = self.execute(args, env, settings, mounts).await?;
+        self.commit_step(key, created_by, layer).await?;
+        Ok(false)
+    }
+
+    /// Variables of `ARG`.
+    fn arguments(&self) -> Vec<String> {
+        self.state.arguments.iter().map(|(name, value)| format!("{name}={value}")).collect()
+    }
+
+    /// Those that the client has said for all commands. What the file says counts more.
+    fn proxies(&self) -> impl Iterator<Item = String> {
+        let is_unset =
+            |name: &str| !self.has_variable(name) && !self.state.arguments.contains_key(name);
+        let proxies = self.session.global.proxies().filter(move |(name, _)| is_unset(name));
+        proxies.map(|(name, value)| format!("{name}={value}"))
+    }
+
+    fn has_variable(&self, name: &str) -> bool {
+        self.state.config.env.iter().any(|variable| variable.split('=').next() == Some(name))
+    }
+
+    fn settings(&self, run: &Run) -> Result<Settings> {
+        let request = &self.session.request;
+        let mut settings = request.settings.clone();
+        match run.network.as_deref() {
+            None | Some("default") => {}
+            Some("none") => settings.network = NetworkMode::None,
+            Some("host") if request.allows_host_network() => settings.network = NetworkMode::Host,
+            Some("host") => return Err(BuildError::NotEntitled(Entitlement::NetworkHost)),
+            Some(other) => {
+                let message =
+                    format!("unsupported network mode \"{other}\": want default, none or host");
+                return Err(BuildError::Rejected(message));
+            }
+        }
+        if settings.network != NetworkMode::Private {
+            settings.endpoints.clear();
+        }
+        match run.security.as_deref() {
+            None | Some("sandbox") => Ok(settings),
+            Some(other) => {
+                Err(BuildError::Rejected(format!("RUN --security={other} is not supported")))
+            }
+        }
+    }
+
+    fn invocation(&self, run: Run) -> Invocation {
+        let (Command::Shell(line), false) = (&run.command, run.heredocs.is_empty()) else {
+            return Invocation { args: self.state.command_args(run.command), script: None };
+        };
+        let is_whole_command = |heredoc: &&Heredoc| heredoc.marker == *line;
+        match run.heredocs.first().filter(is_whole_command) {
+            Some(Heredoc { content, .. }) if content.starts_with("#!") => {
+                Invocation { args: vec![SCRIPT_PATH.to_owned()], script: Some(content.clone()) }
+            }
+            Some(Heredoc { content, .. }) => {
+                let args = self.state.command_args(Command::Shell(content.clone()));
+                Invocation { args, script: None }
+            }
+            // The shell reads them as it does in a script.
+            None => {
+                let heredocs = run
+                    .heredocs
+                    .iter()
+                    .map(|heredoc| format!("\n{}{}", heredoc.content, heredoc.name));
+                let text = format!("{line}{}", heredocs.collect::<String>());
+                Invocation { args: self.state.command_args(Command::Shell(text)), script: None }
+            }
+        }
+    }
+
+    /// Runs a command, and gives the layer of what it has changed.
+    async fn execute(
+        &self,
+        args: Vec<String>,
+        env: Vec<String>,
+        settings: Settings,
+        mut mounts: Mounts,
+    ) -> Result<Option<Layer>> {
+        let (containers, engine) = (&self.session.builder.containers, &self.session.builder.engine);
+        let request = &self.session.request;
+        let command = args.join(" ");
+        let spec = ContainerSpec {
+            entrypoint: Some(Vec::new()),
+            cmd: args,
+            env,
+            hostname: Some(HOSTNAME.to_owned()),
+            mounts: std::mem::take(&mut mounts.mounts),
+            resources: request.resources.clone(),
+            ulimits: request.ulimits.clone(),
+            shm_size: request.shm_size,
+            // People are told everything already.
+            log: LogLimits { max_size: 0, ..LogLimits::default() },
+            ..ContainerSpec::default()
+        };
+        let mut layers = self.session.images().unpacked_layers(&self.state.layers).await?;
+        layers.reverse();
+        let config = &self.state.config;
+        // Volumes would take away what the command writes there.
+        let config = ImageConfig {
+            env: config.env.clone(),
+            user: config.user.clone(),
+            working_dir: config.working_dir.clone(),
+            ..ImageConfig::default()
+        };
+        let rootfs = Rootfs { id: String::new(), layers, config };
+        let id = containers.create_step(spec, settings, rootfs).await?.id;
+        let container = ContainerGuard { containers: containers.clone(), id: Some(id.clone()) };
+        self.progress.emit(EventKind::ContainerCreated(id.clone())).await;
+        let attached = engine.attach(&id).await?;
+        let (files, env) =
+            (std::mem::take(&mut mounts.files), std::mem::take(&mut mounts.secret_env));
+        containers.start_with_secrets(&id, files, env).await?;
+        if let Some((mut output, _)) = attached.started().await {
+            while let Some((stream, bytes)) = output.next().await {
+                self.progress.emit(EventKind::Output(stream, bytes)).await;
+            }
+        }
+        let status = engine.wait(&id).await?;
+        if status.code != 0 {
+            container.remove().await?;
+            return Err(BuildError::Command { command, code: status.code });
+        }
+        let (parents, max_mtime) = (&self.state.layers, self.session.epoch);
+        let mount_points = std::mem::take(&mut mounts.mount_points);
+        let layer =
+            engine.commit_layer(&id, parents, &self.session.lease, mount_points, max_mtime).await?;
+        container.remove().await?;
+        Ok(layer)
+    }
+}
+
+/// A container that is removed also if the build is given up.
+struct ContainerGuard {
+    containers: Containers,
+    id: Option<String>,
+}
+
+impl ContainerGuard {
+    async fn remove(mut self) -> Result<()> {
+        let Some(id) = self.id.take() else { return Ok(()) };
+        Ok(self.containers.remove(&id, true, RemoveVolumes::Anonymous).await?)
+    }
+}
+
+impl Drop for ContainerGuard {
+    fn drop(&mut self) {
+        let (Some(id), Ok(runtime)) = (self.id.take(), tokio::runtime::Handle::try_current())
+        else {
+            return;
+        };
+        let containers = self.containers.clone();
+        runtime.spawn(async move {
+            if let Err(error) = containers.remove(&id, true, RemoveVolumes::Anonymous).await {
+                tracing::warn!(container = id, %error, "could not remove the container of a build");
+            }
+        });
+    }
+}

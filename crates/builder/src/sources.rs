@@ -1,0 +1,206 @@
+//! Finds what an instruction copies: paths and patterns in a tree of files.
+
+use std::collections::{HashMap, HashSet};
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+
+use swarm_dockerfile::Glob;
+use swarm_engine::image::{Node, Tree};
+
+use crate::error::{BuildError, Result};
+
+/// Most files that a pattern may stand for.
+const MAX_MATCHES: usize = 1_000_000;
+/// Most looks at a file or folder for one pattern. Each takes some bytes, and a pattern may come to one place with any part of it
+/// left.
+const MAX_VISITS: usize = 5_000_000;
+/// Most bytes of a path or pattern: the kernel's limit for paths.
+const MAX_PATH: usize = 4096;
+/// Stands for folders of any number, one in another.
+const GLOBSTAR: &str = "**";
+
+/// A file or folder to copy.
+#[derive(Debug, Clone)]
+pub struct SourceMatch {
+    /// Links to it are followed.
+    pub node: Node,
+    /// Its path as it was asked for, without the part before `/./`.
+    pub path: PathBuf,
+}
+
+/// Finds what a path or pattern stands for. Nothing outside of the tree is found. Blocks.
+pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
+    if pattern.len() > MAX_PATH {
+        let length = pattern.len();
+        return Err(BuildError::Rejected(format!(
+            "a path of {length} bytes cannot be copied: at most {MAX_PATH} fit"
+        )));
+    }
+    let context = || format!("find {pattern}");
+    let root = tree.root().map_err(BuildError::io(context()))?;
+    let (base, rest) = pattern.split_once("/./").unwrap_or(("", pattern));
+    let names = |text: &str| -> Vec<String> {
+        let clean = crate::image_state::clean(&Path::new("/").join(text));
+        let names = clean.iter().skip(1).map(|name| name.to_string_lossy().into_owned());
+        names.collect()
+    };
+    let mut matches = Vec::new();
+    if let Some(root) = root {
+        let components: Vec<String> = names(base).into_iter().chain(names(rest)).collect();
+        let skipped = names(base).len();
+        let mut search = Search { tree, matches: Vec::new(), path_ids: HashMap::new(), skipped };
+        search.run(root, &components).map_err(BuildError::io(context()))?;
+        matches = search.matches;
+    }
+    if matches.is_empty() && !Glob::has_wildcards(pattern) {
+        let message = format!("\"{pattern}\": not found, or left out by .dockerignore");
+        return Err(BuildError::Rejected(message));
+    }
+    Ok(matches)
+}
+
+struct Search<'a> {
+    tree: &'a Tree,
+    matches: Vec<SourceMatch>,
+    /// The numbers of places where it was. A pattern may lead there in very many ways.
+    path_ids: HashMap<PathBuf, usize>,
+    /// Names at the beginning that are no part of what is kept.
+    skipped: usize,
+}
+
+impl Search<'_> {
+    /// Looks for `names` below the root. What is still to be looked at is in a list: folders may be deeper in one another than
+    /// calls can be.
+    fn run(&mut self, root: Node, names: &[String]) -> std::io::Result<()> {
+        let (mut visited, mut stack) = (HashSet::new(), vec![(root, names, PathBuf::new())]);
+        while let Some((node, names, path)) = stack.pop() {
+            let next = self.path_ids.len();
+            let path_id = *self.path_ids.entry(path.clone()).or_insert(next);
+            if !visited.insert((path_id, names.len())) {
+                continue;
+            }
+            if visited.len() > MAX_VISITS {
+                return Err(std::io::Error::other("the pattern leads to too many places"));
+            }
+            let Some((name, rest)) = names.split_first() else {
+                self.add_match(node, &path)?;
+                continue;
+            };
+            if !node.is_dir() {
+                continue;
+            }
+            // The last one is looked at first.
+            for (child_name, child) in self.children(&node, name)?.into_iter().rev() {
+                let path = path.join(child_name);
+                match name == GLOBSTAR {
+                    // A link could lead back up.
+                    true if child.path.starts_with(&node.path) && child.is_dir() => {
+                        stack.push((child, names, path));
+                    }
+                    true => {}
+                    false => stack.push((child, rest, path)),
+                }
+            }
+            if name == GLOBSTAR {
+                stack.push((node, rest, path));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_match(&mut self, node: Node, path: &Path) -> std::io::Result<()> {
+        if self.matches.len() >= MAX_MATCHES {
+            let message = format!("the pattern stands for more than {MAX_MATCHES} files");
+            return Err(std::io::Error::other(message));
+        }
+        let path = path.iter().skip(self.skipped).collect();
+        self.matches.push(SourceMatch { node, path });
+        Ok(())
+    }
+
+    /// What a name or pattern stands for in a folder.
+    fn children(&self, dir: &Node, name: &str) -> std::io::Result<Vec<(OsString, Node)>> {
+        let names: Vec<OsString> = match Glob::has_wildcards(name) {
+            true => {
+                let glob = Glob::parse_path_pattern(name).map_err(std::io::Error::other)?;
+                let names = Tree::children(dir)?.into_keys();
+                names.filter(|name| glob.matches(&name.to_string_lossy())).collect()
+            }
+            false => vec![name.into()],
+        };
+        let child = |name: OsString| Ok(self.child(dir, &name)?.map(|child| (name, child)));
+        names.into_iter().filter_map(|name| child(name).transpose()).collect()
+    }
+
+    /// What has this name in a folder, or what a link there leads to.
+    fn child(&self, dir: &Node, name: &OsStr) -> std::io::Result<Option<Node>> {
+        let child = Tree::child(dir, name)?;
+        match &child {
+            Some(link) if link.meta.is_symlink() => {
+                Ok(self.tree.walk(&link.path, true)?.target().cloned())
+            }
+            _ => Ok(child),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn matches_paths_and_globs_within_tree() {
+        let dir = tempfile::tempdir().unwrap();
+        for subdir in ["a/b", "c"] {
+            fs::create_dir_all(dir.path().join(subdir)).unwrap();
+        }
+        for file in ["x.txt", "a/y.txt", "a/b/z.txt", "c/w.md"] {
+            fs::write(dir.path().join(file), file).unwrap();
+        }
+        std::os::unix::fs::symlink("/a/../../etc/../x.txt", dir.path().join("link")).unwrap();
+        std::os::unix::fs::symlink("/etc/passwd", dir.path().join("out")).unwrap();
+        let tree = Tree::new(vec![dir.path().to_owned()]);
+        let paths = |text: &str| {
+            let matches = find(&tree, text).unwrap();
+            matches
+                .iter()
+                .map(|entry| entry.path.to_string_lossy().into_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(paths("*.txt"), ["x.txt"]);
+        assert_eq!(paths("../a/*"), ["a/b", "a/y.txt"]);
+        assert_eq!(paths("**/*.txt"), ["x.txt", "a/y.txt", "a/b/z.txt"]);
+        assert_eq!(paths("a/./b/z.txt"), ["b/z.txt"]);
+        assert_eq!(paths("."), [""]);
+        assert_eq!(paths("*.none"), Vec::<String>::new());
+        assert_eq!(find(&tree, "link").unwrap()[0].node.path, Path::new("/x.txt"));
+        // There are more ways through these folders than anybody can go.
+        let deep = vec!["d"; 60].join("/");
+        fs::create_dir_all(dir.path().join(&deep)).unwrap();
+        fs::write(dir.path().join(&deep).join("end"), "").unwrap();
+        assert_eq!(paths(&format!("{}end", "**/".repeat(40))), [format!("{deep}/end")]);
+        for missing in ["none", "out", "x.txt/y"] {
+            assert!(find(&tree, missing).is_err(), "{missing}");
+        }
+    }
+
+    #[test]
+    fn deep_tree_does_not_overflow_stack() {
+        let dir = tempfile::tempdir().unwrap();
+        let top = dir.path().join("top");
+        let deep = "d/".repeat(1500);
+        fs::create_dir(&top).unwrap();
+        let mut path = top.clone();
+        for name in deep.split_terminator('/') {
+            path.push(name);
+            fs::create_dir(&path).unwrap();
+        }
+        let tree = Tree::new(vec![top.clone()]);
+        for text in [deep.as_str(), "**/d"] {
+            assert!(find(&tree, text).unwrap().iter().any(|entry| entry.path == Path::new(&deep)));
+        }
+        swarm_engine::remove_dir(&top).unwrap();
+    }
+}

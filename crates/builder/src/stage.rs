@@ -1,0 +1,394 @@
+//! Makes one stage of a Dockerfile, step by step.
+
+use std::io::{self, PipeWriter};
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use swarm_dockerfile::{Base, Budget, Instruction, PlannedStage, Step, parse_trigger};
+use swarm_engine::image::{
+    CachedStep, Image, ImageError, Layer, Platform, PullOptions, Reference, Tree,
+};
+
+use crate::cache::{self, Cache, push_history};
+use crate::cache_key::CacheKey;
+use crate::chown;
+use crate::emulation::is_same_platform;
+use crate::entries::Entries;
+use crate::error::{BuildError, Result, blocking};
+use crate::events::{EventKind, Position, ProgressWriter};
+use crate::image_state::ImageState;
+use crate::request::{Context, NamedContext};
+use crate::session::BuildSession;
+
+/// Most bytes of the configurations and histories of all stages. Those of large builds have some megabytes.
+const MAX_METADATA_SIZE: usize = 256 << 20;
+
+/// Digits of an id by which a base image is found. Fewer are a name, as in `FROM ada`.
+const MIN_ID_LEN: usize = 12;
+
+/// A stage while it is made.
+pub(crate) struct Stage {
+    pub session: Arc<BuildSession>,
+    /// Its place in the file.
+    pub index: usize,
+    /// Places of the stages that its instructions name.
+    pub needs: Vec<usize>,
+    /// The number of the next step among all.
+    pub next_step: usize,
+    pub state: ImageState,
+    /// Bytes of its texts, as they were measured last.
+    pub metadata_size: usize,
+    pub progress: ProgressWriter,
+}
+
+impl Stage {
+    /// Makes all of it.
+    pub async fn build(mut self, planned: &PlannedStage) -> Result<ImageState> {
+        let session = self.session.clone();
+        let stage = &session.file.stages[self.index];
+        self.start_step(0, &stage.text).await;
+        let result = self.load_base(planned).await;
+        self.progress.finish_step(result, (stage.line, stage.line)).await?;
+        for (index, step) in stage.steps.iter().enumerate() {
+            self.start_step(index + 1, &step.text).await;
+            let result = self.execute_step(step, session.file.escape).await;
+            self.progress.finish_step(result, step.lines).await?;
+        }
+        Ok(self.state)
+    }
+
+    /// Another stage, which this one begins with or takes files from.
+    async fn dependency(&self, index: usize) -> Result<Arc<ImageState>> {
+        match self.session.lazy_stages.get(&index) {
+            None => self.session.stage(index).await,
+            Some(cell) => cell.get_or_try_init(|| self.build_lazily(index)).await.cloned(),
+        }
+    }
+
+    fn build_lazily(&self, index: usize) -> BoxFuture<'_, Result<Arc<ImageState>>> {
+        Box::pin(async move {
+            let session = self.session.clone();
+            let planned = session.file.plan_stage(index, &|name| session.global.get(name))?;
+            let position = Position { stage: index, step: 0 };
+            let progress = ProgressWriter { position, ..self.progress.clone() };
+            let (needs, state) = (planned.dependencies.clone(), ImageState::default());
+            let stage =
+                Stage { session, index, needs, next_step: 1, state, metadata_size: 0, progress };
+            stage.build(&planned).await.map(Arc::new)
+        })
+    }
+
+    async fn start_step(&mut self, step: usize, text: &str) {
+        self.progress.position.step = step;
+        let (number, total, text) = (self.next_step, self.session.total_steps, text.to_owned());
+        self.next_step += 1;
+        self.progress.emit(EventKind::Started { number, total, text }).await;
+    }
+
+    async fn load_base(&mut self, planned: &PlannedStage) -> Result<()> {
+        let session = self.session.clone();
+        let stage = &session.file.stages[self.index];
+        match &planned.base {
+            Base::Scratch => {
+                self.progress.emit(EventKind::Base(String::new())).await;
+                self.state = ImageState::scratch();
+            }
+            Base::Stage(index) => {
+                self.state = ImageState::from_stage(&*self.dependency(*index).await?)
+            }
+            Base::Image(name) => match session.named_context(name) {
+                Some(NamedContext::Files(files)) => self.add_files(files, &stage.text).await?,
+                Some(NamedContext::Build(result)) => {
+                    session.lease.add(&result.state.layers);
+                    self.state = ImageState::from_result(&result.state);
+                }
+                _ => {
+                    let platform = match &planned.platform {
+                        Some(text) => text.parse()?,
+                        None => session.platform.clone(),
+                    };
+                    let image = self.resolve_image(name, &platform).await?;
+                    self.progress.emit(EventKind::Base(image.id.clone())).await;
+                    self.state = ImageState::from_image(image);
+                }
+            },
+        }
+        self.update_metadata_size()?;
+        self.run_triggers(stage.line).await
+    }
+
+    /// Notes how long the draft is now. All of them stay until the build ends, and a few lines make each one long.
+    fn update_metadata_size(&mut self) -> Result<()> {
+        let length = self.state.metadata_size();
+        let mut total = self.session.metadata_size.lock();
+        *total = *total + length - std::mem::replace(&mut self.metadata_size, length);
+        match *total {
+            0..=MAX_METADATA_SIZE => Ok(()),
+            _ => {
+                let message =
+                    format!("the texts of all stages are longer than {MAX_METADATA_SIZE} bytes");
+                Err(BuildError::Rejected(message))
+            }
+        }
+    }
+
+    /// Carries out what the base has for those that are built on it.
+    async fn run_triggers(&mut self, line: usize) -> Result<()> {
+        let triggers = std::mem::take(&mut self.state.config.on_build);
+        if !triggers.is_empty() {
+            self.progress.emit(EventKind::Triggers(triggers.len())).await;
+        }
+        for text in triggers {
+            self.execute_step(&parse_trigger(&text, line)?, '\\').await?;
+        }
+        Ok(())
+    }
+
+    /// Begins with the files of a folder.
+    async fn add_files(&mut self, files: &Context, created_by: &str) -> Result<()> {
+        let (tree, now, max_mtime) = (files.tree(), self.session.time(), self.session.epoch);
+        let (entries, key) = blocking(move || {
+            let mut entries = Entries::new(Tree::default(), now);
+            if let Some(root) = tree.root().map_err(BuildError::io("read a context"))? {
+                entries.add_dir_contents(&root, Path::new("/"))?;
+            }
+            let mut key = CacheKey::new("files");
+            entries.hash_into(&mut key)?;
+            Ok((entries, key))
+        })
+        .await?;
+        let write = move |output| entries.write(output, max_mtime);
+        self.add_layer(key, created_by.to_owned(), write).await.map(drop)
+    }
+
+    /// An image of this node, or of its registry.
+    async fn resolve_image(&self, name: &str, platform: &Platform) -> Result<Image> {
+        let (session, images) = (&self.session, self.session.images());
+        let name = match session.named_context(name) {
+            Some(NamedContext::Image(replacement)) => replacement.as_str(),
+            _ => name,
+        };
+        let reference = match name.len() {
+            ..MIN_ID_LEN => Reference::parse(name)?.familiar(),
+            _ => name.to_owned(),
+        };
+        let local = match session.request.pull {
+            true => None,
+            false => match images.get_for_platform(&reference, platform).await {
+                Err(ImageError::NotFound(_)) => None,
+                local => Some(local?),
+            },
+        };
+        let image = match local {
+            Some(image) => image,
+            None => {
+                self.progress.emit(EventKind::Pulling(name.to_owned())).await;
+                let auth =
+                    session.credentials.registry_auth(&Reference::parse(name)?.registry).await;
+                // Whoever runs the image goes on running the one for this machine.
+                let unnamed = !is_same_platform(platform, &Platform::host());
+                let platform = Some(platform.clone());
+                let options = PullOptions { auth, platform, unnamed, ..PullOptions::default() };
+                images.pull(name, options, |_| {}).await?
+            }
+        };
+        session.lease.add(&image.layers);
+        Ok(image)
+    }
+
+    /// Where this stage looks for steps that were made before.
+    fn cache(&self) -> &Cache {
+        let name = self.session.file.stages[self.index].name.as_ref();
+        let mut uncached = self.session.request.no_cache_stages.iter();
+        match name.is_some_and(|name| uncached.any(|stage| stage.eq_ignore_ascii_case(name))) {
+            true => &Cache::Disabled,
+            false => &self.session.cache,
+        }
+    }
+
+    async fn execute_step(&mut self, execute_step: &Step, escape: char) -> Result<()> {
+        let lookup = |name: &str| self.state.variable(name);
+        let instruction = execute_step.instruction.clone().expand(escape, &lookup);
+        let instruction = instruction.map_err(BuildError::Rejected)?;
+        let created_by = execute_step.text.clone();
+        let is_cached = match instruction {
+            Instruction::Add(copy) => self.copy(copy, true, created_by).await?,
+            Instruction::Copy(copy) => self.copy(copy, false, created_by).await?,
+            Instruction::Run(run) => self.run(run).await?,
+            Instruction::Workdir(path) if !self.has_dir(&path).await? => {
+                let is_cached = self.create_dir(&path, created_by).await?;
+                let result = self.state.apply(Instruction::Workdir(path));
+                result.map_err(BuildError::Rejected)?;
+                is_cached
+            }
+            other => self.apply_config(other, escape, created_by)?,
+        };
+        if is_cached {
+            self.progress.emit(EventKind::Cached).await;
+        }
+        self.update_metadata_size()
+    }
+
+    /// Carries out what changes no file. Gives whether that was done before.
+    fn apply_config(
+        &mut self,
+        instruction: Instruction,
+        escape: char,
+        created_by: String,
+    ) -> Result<bool> {
+        let previous = self.state.history.last().map_or("", |entry| &entry.comment);
+        let mut key = CacheKey::new("change").with(self.state.chain_id()).with(previous);
+        if let Instruction::Arg(arguments) = &instruction {
+            let budget = Budget::default();
+            for argument in arguments {
+                let lookup = |name: &str| self.state.variable(name);
+                let default =
+                    argument.value(escape, &lookup, &budget).map_err(BuildError::Rejected)?;
+                if let Some(value) = self.session.global.argument(argument, default) {
+                    key.add(&value);
+                    self.state.arguments.insert(argument.name.clone(), value);
+                }
+            }
+        }
+        key.add(format!("{instruction:?}"));
+        self.state.apply(instruction).map_err(BuildError::Rejected)?;
+        let key = key.finish();
+        let is_cached = self.cache().check_and_insert(&self.session.builder.empty_steps, &key);
+        push_history(&mut self.state, &key, created_by, false);
+        Ok(is_cached)
+    }
+
+    async fn has_dir(&self, path: &str) -> Result<bool> {
+        let (tree, path) = (self.tree().await?, self.state.resolve_path(path));
+        blocking(move || {
+            let walk = tree.walk(&path, true);
+            let context = format!("find {} in the image", path.display());
+            Ok(walk.map_err(BuildError::io(context))?.target().is_some())
+        })
+        .await
+    }
+
+    /// Makes a folder for the image's user.
+    async fn create_dir(&mut self, path: &str, created_by: String) -> Result<bool> {
+        let (tree, path, now) =
+            (self.tree().await?, self.state.resolve_path(path), self.session.time());
+        let user = self.state.config.user.clone();
+        let key = CacheKey::new("folder").with(self.state.chain_id()).with(&user);
+        let key = key.with(path.as_os_str().as_encoded_bytes());
+        let write = move |output: PipeWriter| {
+            let owner = if user.is_empty() { Ok((0, 0)) } else { chown::resolve(&tree, &user) };
+            let mut entries = Entries::new(tree, now);
+            entries.owner = Some(owner.map_err(io::Error::other)?);
+            entries.ensure_dir(&path).map_err(io::Error::other)?;
+            entries.write(output, None)
+        };
+        self.add_layer(key, created_by, write).await
+    }
+
+    /// Adds the layer that `write` writes, or the one that was made with the same key. Gives whether it was the latter.
+    pub async fn add_layer(
+        &mut self,
+        key: CacheKey,
+        created_by: String,
+        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
+    ) -> Result<bool> {
+        let key = self.finish_key(key);
+        if self.apply_cached(&key, &created_by).await? {
+            return Ok(true);
+        }
+        let (images, parents) = (self.session.images(), &self.state.layers);
+        let layer = images.add_layer(parents, &self.session.lease, write).await?;
+        self.commit_step(key, created_by, layer).await?;
+        Ok(false)
+    }
+
+    /// Completes the key of a step that makes a layer.
+    pub fn finish_key(&self, finish_key: CacheKey) -> String {
+        let key = finish_key.with(format!("{:?}", self.session.epoch));
+        // A stage that is for this machine is the same one for images of all platforms.
+        match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
+            platform if is_same_platform(platform, &Platform::host()) => key.finish(),
+            other => key.with(other.to_string()).finish(),
+        }
+    }
+
+    /// Takes over what was made with the same key, if anything was.
+    pub async fn apply_cached(&mut self, key: &str, created_by: &str) -> Result<bool> {
+        let Some(cached) = self.cache().find(self.session.images(), key).await? else {
+            return Ok(false);
+        };
+        if cached.has_layer
+            && let Some(layer) = cached.layers.last()
+        {
+            // It may have been made on other layers.
+            let parent = self.state.layers.last().map(|layer| layer.chain_id.as_str());
+            let chain_id = Layer::compute_chain_id(parent, &layer.diff_id);
+            self.state.layers.push(Layer { chain_id, ..layer.clone() });
+            self.state.created = cached.created;
+        }
+        self.session.lease.add(&self.state.layers);
+        push_history(&mut self.state, key, created_by.to_owned(), cached.has_layer);
+        Ok(true)
+    }
+
+    /// Adds a layer that was just made, and has the next builds find it.
+    pub async fn commit_step(
+        &mut self,
+        key: String,
+        created_by: String,
+        layer: Option<Layer>,
+    ) -> Result<()> {
+        let has_layer = layer.is_some();
+        if has_layer {
+            self.state.created = Some(self.session.created());
+        }
+        self.state.layers.extend(layer);
+        push_history(&mut self.state, &key, created_by.clone(), has_layer);
+        let now = cache::now();
+        let step = CachedStep {
+            key,
+            layers: self.state.layers.clone(),
+            has_layer,
+            created: self.state.created.clone(),
+            created_by: cache::truncate_created_by(created_by),
+            created_at: now,
+            used_at: now,
+            uses: 1,
+        };
+        Ok(self.session.images().cache_step(step).await?)
+    }
+
+    /// The files of the image so far.
+    pub async fn tree(&self) -> Result<Tree> {
+        Ok(Tree::new(self.session.images().unpacked_layers(&self.state.layers).await?))
+    }
+
+    /// The files of another stage or image.
+    pub async fn source_tree(&self, name: &str) -> Result<Tree> {
+        let file = &self.session.file;
+        // What the base has for those that are built on it may name a later stage too. That could wait for this one.
+        let later =
+            || file.find_source_stage(name, self.index).filter(|index| self.needs.contains(index));
+        let stage = file.find_stage(name, self.index).or_else(later);
+        let layers = match (stage, self.session.named_context(name)) {
+            (Some(index), _) => self.dependency(index).await?.layers.clone(),
+            (None, Some(NamedContext::Files(files))) => return Ok(files.tree()),
+            (None, Some(NamedContext::Build(result))) => result.state.layers.clone(),
+            (None, _) => self.resolve_image(name, &self.session.platform).await?.layers,
+        };
+        Ok(Tree::new(self.session.images().unpacked_layers(&layers).await?))
+    }
+}
+
+/// Whether a path is one of these or above one.
+pub(crate) fn missing_paths(tree: &Tree, path: &Path) -> Result<Vec<std::path::PathBuf>> {
+    let context = format!("find {} in the image", path.display());
+    let walk = tree.walk(path, true).map_err(BuildError::io(context))?;
+    let mut current = walk.resolved.last().map_or("/".into(), |node| node.path.clone());
+    let next = |name| {
+        current.push(name);
+        current.clone()
+    };
+    Ok(walk.missing.iter().map(next).collect())
+}

@@ -1,0 +1,132 @@
+//! What builds have left for later ones, and how that is removed.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use swarm_engine::image::CachedStep;
+use swarm_engine::size_of;
+
+use crate::builder::Builder;
+use crate::error::{BuildError, Result, blocking};
+use crate::mounts::{CONTENT_DIR, ID_FILE};
+
+/// Something that is kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Usage {
+    pub id: String,
+    /// Whether it is the folder of a cache, and not a step.
+    pub is_cache_mount: bool,
+    /// The instruction, or the name of the cache.
+    pub description: String,
+    pub size: u64,
+    /// Whether an image has it too, so that its removal frees nothing.
+    pub is_shared: bool,
+    /// Seconds since 1970.
+    pub created: u64,
+    /// Seconds since 1970.
+    pub last_used: u64,
+    pub usage_count: u64,
+}
+
+impl Builder {
+    /// All that is kept.
+    pub async fn usage(&self) -> Result<Vec<Usage>> {
+        let images = self.inner.engine.images();
+        let mut image_layers = BTreeSet::new();
+        for summary in images.list().await? {
+            // One that was removed meanwhile has no layers any more.
+            if let Ok(image) = images.get(&summary.id).await {
+                image_layers.extend(image.layers.into_iter().map(|layer| layer.digest));
+            }
+        }
+        let step = |step: CachedStep| Usage {
+            size: step.size(),
+            is_shared: step.layers.last().is_some_and(|layer| image_layers.contains(&layer.digest)),
+            id: step.key,
+            is_cache_mount: false,
+            description: step.created_by,
+            created: step.created_at,
+            last_used: step.used_at,
+            usage_count: step.uses,
+        };
+        let mut records: Vec<Usage> = images.cached_steps().into_iter().map(step).collect();
+        let dir = self.inner.caches.clone();
+        records.extend(blocking(move || cache_mounts(&dir)).await?);
+        Ok(records)
+    }
+
+    /// Removes what passes. Gives the ids, and the number of bytes that were freed.
+    pub async fn prune(&self, filter: impl Fn(&Usage) -> bool) -> Result<(Vec<String>, u64)> {
+        let (dirs, steps): (Vec<Usage>, Vec<Usage>) =
+            self.usage().await?.into_iter().filter(filter).partition(|usage| usage.is_cache_mount);
+        let keys: BTreeSet<String> = steps.into_iter().map(|usage| usage.id).collect();
+        let images = self.inner.engine.images();
+        let (mut ids, mut freed) = images.prune_steps(move |step| keys.contains(&step.key)).await?;
+        for Usage { id, size, .. } in dirs {
+            // One that a build uses stays.
+            let Ok(lock) = self.inner.cache_lock(&id).try_lock_owned() else { continue };
+            let dir = self.inner.caches.join(&id);
+            let removal = blocking(move || {
+                let _lock = lock;
+                swarm_engine::remove_dir(&dir).map_err(BuildError::io("remove a build cache"))
+            });
+            removal.await?;
+            ids.push(id);
+            freed += size;
+        }
+        Ok((ids, freed))
+    }
+
+    /// Forgets the steps that were not used for longest, until the others have at most so many bytes that no image has.
+    pub async fn trim(&self, max_size: u64) -> Result<(Vec<String>, u64)> {
+        let total: u64 =
+            self.inner.engine.images().cached_steps().iter().map(CachedStep::size).sum();
+        if total <= max_size {
+            return Ok((Vec::new(), 0));
+        }
+        let mut records = self.usage().await?;
+        records.retain(|usage| !usage.is_shared);
+        records.sort_by_key(|usage| std::cmp::Reverse(usage.last_used));
+        let mut sum = 0;
+        let old = records.into_iter().filter(|usage| {
+            sum += usage.size;
+            sum > max_size
+        });
+        let old: BTreeSet<String> = old.map(|usage| usage.id).collect();
+        self.prune(|usage| old.contains(&usage.id)).await
+    }
+}
+
+/// The folders of `RUN --mount=type=cache`.
+fn cache_mounts(caches: &Path) -> Result<Vec<Usage>> {
+    let context = || "list the build caches";
+    let entries = match fs::read_dir(caches) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(BuildError::io(context()))?,
+    };
+    let mut records = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(BuildError::io(context()))?.path();
+        let Ok(description) = fs::read_to_string(path.join(ID_FILE)) else { continue };
+        let time = |path: &Path| {
+            let modified = fs::metadata(path).and_then(|meta| meta.modified()).ok();
+            modified
+                .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+                .map_or(0, |t| t.as_secs())
+        };
+        records.push(Usage {
+            id: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            is_cache_mount: true,
+            description,
+            size: size_of(&path.join(CONTENT_DIR)).unwrap_or(0),
+            is_shared: false,
+            created: time(&path),
+            last_used: time(&path.join(ID_FILE)),
+            usage_count: 1,
+        });
+    }
+    Ok(records)
+}

@@ -1,0 +1,124 @@
+//! Variables of a Dockerfile, and who may see them.
+
+use std::collections::BTreeMap;
+
+use swarm_dockerfile::{Argument, Budget, Dockerfile, ParseError};
+use swarm_engine::image::Platform;
+
+/// Variables that commands get without an `ARG`. They change nothing of what a step makes, so they are no part of its key.
+const PROXIES: [&str; 10] = [
+    "HTTP_PROXY",
+    "http_proxy",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "FTP_PROXY",
+    "ftp_proxy",
+    "NO_PROXY",
+    "no_proxy",
+    "ALL_PROXY",
+    "all_proxy",
+];
+
+/// The time that the image and all its files say at most, in seconds since 1970.
+const EPOCH: &str = "SOURCE_DATE_EPOCH";
+
+/// Variables that are known before the first stage.
+#[derive(Debug, Clone, Default)]
+pub struct GlobalArgs {
+    /// What whoever builds has said.
+    build_args: BTreeMap<String, String>,
+    /// Those of the platform, and those above the first `FROM`.
+    declared: BTreeMap<String, String>,
+}
+
+impl GlobalArgs {
+    pub fn new(
+        file: &Dockerfile,
+        build_args: &BTreeMap<String, String>,
+        target: &Platform,
+    ) -> Result<Self, ParseError> {
+        let mut declared = BTreeMap::new();
+        for (kind, platform) in [("TARGET", target), ("BUILD", &Platform::host())] {
+            let variant = platform.variant.clone().unwrap_or_default();
+            for (name, value) in [
+                ("PLATFORM", platform.to_string()),
+                ("OS", platform.os.clone()),
+                ("ARCH", platform.architecture.clone()),
+                ("VARIANT", variant),
+            ] {
+                declared.insert(format!("{kind}{name}"), value);
+            }
+        }
+        let mut global = Self { build_args: build_args.clone(), declared };
+        let budget = Budget::default();
+        for argument in &file.arguments {
+            let value = match global.build_args.get(&argument.name) {
+                Some(value) => Some(value.clone()),
+                None => argument
+                    .value(file.escape, &|name| global.get(name), &budget)
+                    .map_err(|message| ParseError { line: 1, message })?,
+            };
+            if let Some(value) = value {
+                global.declared.insert(argument.name.clone(), value);
+            }
+        }
+        Ok(global)
+    }
+
+    /// For the names of base images.
+    pub fn get(&self, name: &str) -> Option<String> {
+        self.declared.get(name).cloned()
+    }
+
+    /// The value that `ARG` gives a variable of a stage. `default` has no variables any more.
+    pub fn argument(&self, argument: &Argument, default: Option<String>) -> Option<String> {
+        let provided = self.build_args.get(&argument.name).cloned();
+        provided.or(default).or_else(|| self.get(&argument.name))
+    }
+
+    /// Those that commands get although no `ARG` names them.
+    pub fn proxies(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.build_args.iter().filter(|(name, _)| PROXIES.contains(&name.as_str()))
+    }
+
+    /// What was said, and no `ARG` of the file asks for.
+    pub fn unused(&self, file: &Dockerfile) -> Vec<String> {
+        let is_global = |text: &str| file.arguments.iter().any(|argument| argument.name == text);
+        let in_stage = |text: &str| {
+            file.stages.iter().flat_map(|stage| &stage.steps).any(|step| match &step.instruction {
+                swarm_dockerfile::Instruction::Arg(args) => args.iter().any(|a| a.name == text),
+                _ => false,
+            })
+        };
+        let is_predefined = |text: &str| PROXIES.contains(&text) || text == EPOCH;
+        let names = self.build_args.keys().map(String::as_str);
+        let unused =
+            names.filter(|name| !is_predefined(name) && !is_global(name) && !in_stage(name));
+        unused.map(str::to_owned).collect()
+    }
+
+    /// See [`EPOCH`].
+    pub fn epoch(&self) -> Result<Option<u64>, String> {
+        let text = self.build_args.get(EPOCH).filter(|text| !text.is_empty());
+        let invalid = |text: &String| format!("invalid {EPOCH} '{text}': want seconds since 1970");
+        text.map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn build_args_override_defaults() {
+        let file = Dockerfile::parse("ARG V=1\nARG W=$V.2\nFROM a:$W\nARG V\nARG X=9").unwrap();
+        let build_args = [("V".to_owned(), "3".to_owned()), ("Y".to_owned(), String::new())].into();
+        let global = GlobalArgs::new(&file, &build_args, &Platform::host()).unwrap();
+        assert_eq!(global.get("W").as_deref(), Some("3.2"));
+        assert_eq!(global.get("TARGETOS").as_deref(), Some("linux"));
+        let argument = |name: &str| Argument { name: name.to_owned(), default: None };
+        assert_eq!(global.argument(&argument("V"), Some("0".into())).as_deref(), Some("3"));
+        assert_eq!(global.argument(&argument("X"), Some("9".into())).as_deref(), Some("9"));
+        assert_eq!(global.unused(&file), ["Y"]);
+    }
+}

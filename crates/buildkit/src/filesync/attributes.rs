@@ -1,0 +1,99 @@
+//! Attributes of files in messages: kinds and permissions have the bits that Go gives them.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use swarm_engine::image::Node;
+
+use crate::proto::Stat;
+
+/// What a file is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    File,
+    Dir,
+    Link,
+    Pipe,
+    Socket,
+    Device,
+}
+
+/// The bits of kinds. A character device has those of a device, and its own.
+const TYPE_BITS: [(u32, Kind); 5] = [
+    (1 << 31, Kind::Dir),
+    (1 << 27, Kind::Link),
+    (1 << 26, Kind::Device),
+    (1 << 25, Kind::Pipe),
+    (1 << 24, Kind::Socket),
+];
+const CHAR_DEVICE: u32 = 1 << 21;
+/// Bits beyond the nine of permissions: Go's, and the kernel's.
+const SPECIAL_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
+const PERMISSIONS: u32 = 0o777;
+
+/// What a message says that a file is.
+pub fn kind(mode: u32) -> Kind {
+    TYPE_BITS.into_iter().find(|(bit, _)| mode & bit != 0).map_or(Kind::File, |(_, kind)| kind)
+}
+
+/// The kernel's permission bits of those in a message.
+pub fn permissions(mode: u32) -> u32 {
+    let special = SPECIAL_BITS.into_iter().filter(|(go_bit, _)| mode & go_bit != 0);
+    special.fold(mode & PERMISSIONS, |bits, (_, unix_bit)| bits | unix_bit)
+}
+
+/// What a message says of a file of an image. Only links have a target.
+pub fn to_stat(node: &Node, path: &Path, target: Option<&Path>) -> Stat {
+    let meta = &node.meta;
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let kind = meta.file_type();
+    let device = (rustix::fs::major(meta.rdev()), rustix::fs::minor(meta.rdev()));
+    Stat {
+        path: text(path),
+        mode: to_go_mode(meta.mode()),
+        uid: meta.uid(),
+        gid: meta.gid(),
+        size: if kind.is_file() { i64::try_from(meta.len()).unwrap_or(i64::MAX) } else { 0 },
+        mod_time: meta.mtime().saturating_mul(1_000_000_000).saturating_add(meta.mtime_nsec()),
+        linkname: target.map(text).unwrap_or_default(),
+        devmajor: device.0.into(),
+        devminor: device.1.into(),
+        ..Stat::default()
+    }
+}
+
+/// The bits in a message for those of the kernel.
+fn to_go_mode(mode: u32) -> u32 {
+    let kind = match mode & 0o170_000 {
+        0o040_000 => 1 << 31,
+        0o120_000 => 1 << 27,
+        0o060_000 => 1 << 26,
+        0o020_000 => (1 << 26) | CHAR_DEVICE,
+        0o010_000 => 1 << 25,
+        0o140_000 => 1 << 24,
+        _ => 0,
+    };
+    let special = SPECIAL_BITS.into_iter().filter(|(_, unix_bit)| mode & unix_bit != 0);
+    special.fold(kind | (mode & PERMISSIONS), |bits, (go_bit, _)| bits | go_bit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_modes_round_trip() {
+        for (mode, expected) in [
+            (0o100_644, Kind::File),
+            (0o041_777, Kind::Dir),
+            (0o104_755, Kind::File),
+            (0o120_777, Kind::Link),
+            (0o020_600, Kind::Device),
+            (0o010_600, Kind::Pipe),
+        ] {
+            assert_eq!(kind(to_go_mode(mode)), expected, "{mode:o}");
+            assert_eq!(permissions(to_go_mode(mode)), mode & 0o7777, "{mode:o}");
+        }
+        assert_eq!(to_go_mode(0o041_777), 0x8010_01ff);
+    }
+}

@@ -1,0 +1,178 @@
+//! Gives images to the client: their files one by one into a folder or as an archive, or the images themselves as an archive.
+
+use std::path::{Path, PathBuf};
+
+use swarm_builder::{BuildError, BuildResult, PlatformTree};
+use swarm_engine::image::{Node, Tree};
+use tokio::io::{AsyncReadExt, DuplexStream};
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::{ReaderStream, SyncIoBridge};
+use tonic::Request;
+use tonic::metadata::AsciiMetadataValue;
+
+use super::attributes::to_stat;
+use crate::error::{BuildkitError, Result};
+use crate::proto::{Packet, PacketType, Stat, filesync};
+use crate::session::Session;
+
+/// Packets that wait for the client.
+const PACKET_QUEUE_SIZE: usize = 128;
+/// Bytes of a file in a packet.
+const CHUNK_SIZE: usize = 32 << 10;
+/// Bytes of an archive that wait for the client.
+const PIPE_BUFFER_SIZE: usize = 1 << 20;
+/// Says which of the client's outputs is meant.
+const EXPORTER_ID_KEY: &str = "buildkit-attachable-exporter-id";
+
+/// A file with its path in the folder.
+type PathEntry = (PathBuf, Node);
+/// A file as the client hears of it.
+type StatEntry = (Stat, Node);
+
+/// Writes the files into the folder that is the client's output with this number.
+pub async fn send_files(session: &Session, results: &[BuildResult], output: usize) -> Result<()> {
+    let parts = BuildResult::files(results).await?;
+    let files = tokio::task::spawn_blocking(move || list(&parts)).await;
+    let files = files.map_err(|_| BuildkitError::Interrupted)??;
+    let (sender, packets) = mpsc::channel(PACKET_QUEUE_SIZE);
+    let request = exporter_request(ReceiverStream::new(packets), output);
+    let mut dir = session.dir();
+    let stat_sender = sender.clone();
+    let listing = &files;
+    let send_stats = async move {
+        for (stat, _) in listing {
+            send_packet(&stat_sender, Packet { stat: Some(stat.clone()), ..Packet::default() })
+                .await?;
+        }
+        send_packet(&stat_sender, Packet::default()).await
+    };
+    let serve_requests = async {
+        let mut sender = Some(sender);
+        let mut requests = dir.diff_copy(request).await?.into_inner();
+        while let Some(packet) = requests.message().await? {
+            match packet.r#type() {
+                PacketType::PacketReq => {
+                    send_file(sender.as_ref().ok_or_else(disconnected)?, &files, packet.id).await?;
+                }
+                // The client waits for the end of what it hears, and ends the call then.
+                PacketType::PacketFin => {
+                    let last = sender.take().ok_or_else(disconnected)?;
+                    let r#type = PacketType::PacketFin.into();
+                    send_packet(&last, Packet { r#type, ..Packet::default() }).await?;
+                }
+                PacketType::PacketErr => {
+                    let message = String::from_utf8_lossy(&packet.data).into_owned();
+                    return Err(BuildkitError::Output(message));
+                }
+                PacketType::PacketStat | PacketType::PacketData => {}
+            }
+        }
+        if sender.is_none() { Ok(()) } else { Err(disconnected()) }
+    };
+    tokio::try_join!(send_stats, serve_requests).map(drop)
+}
+
+/// Writes the files as an archive into the client's output with this number.
+pub async fn send_archive(session: &Session, results: &[BuildResult], output: usize) -> Result<()> {
+    send(session, output, |pipe| BuildResult::write_tar(results, pipe)).await
+}
+
+/// Writes the images with these names as an archive into the client's output with this number. Gives the digest of their
+/// manifest or index.
+pub async fn send_images(
+    session: &Session,
+    results: &[BuildResult],
+    names: &[String],
+    output: usize,
+) -> Result<String> {
+    send(session, output, |pipe| BuildResult::export(results, names, pipe)).await
+}
+
+/// Sends what `write` writes.
+async fn send<T, F>(
+    session: &Session,
+    output: usize,
+    write: impl FnOnce(SyncIoBridge<DuplexStream>) -> F,
+) -> Result<T>
+where
+    F: Future<Output = Result<T, BuildError>>,
+{
+    let (writer, reader) = tokio::io::duplex(PIPE_BUFFER_SIZE);
+    let chunks = ReaderStream::with_capacity(reader, CHUNK_SIZE).map_while(std::result::Result::ok);
+    let chunks = chunks.map(|data| filesync::BytesMessage { data: data.into() });
+    let mut file = session.file();
+    let sending = async {
+        let mut response = file.diff_copy(exporter_request(chunks, output)).await?.into_inner();
+        while response.message().await?.is_some() {}
+        Ok::<_, BuildkitError>(())
+    };
+    let writing = async { Ok::<_, BuildkitError>(write(SyncIoBridge::new(writer)).await?) };
+    tokio::try_join!(writing, sending).map(|(result, ())| result)
+}
+
+fn exporter_request<T>(content: T, output: usize) -> Request<T> {
+    let mut request = Request::new(content);
+    request.metadata_mut().insert(EXPORTER_ID_KEY, AsciiMetadataValue::from(output));
+    request
+}
+
+/// All files, each folder before what is in it, in the order that clients want. Blocks.
+fn list(parts: &[PlatformTree]) -> Result<Vec<StatEntry>> {
+    let mut files = Vec::new();
+    for (dir, tree) in parts {
+        let Some(root) = tree.root()? else { continue };
+        if dir != Path::new("") {
+            files.push((to_stat(&root, dir, None), root.clone()));
+        }
+        add(&mut files, children(&root, dir)?)?;
+    }
+    Ok(files)
+}
+
+fn add(files: &mut Vec<StatEntry>, mut stack: Vec<PathEntry>) -> Result<()> {
+    while let Some((path, node)) = stack.pop() {
+        if node.is_dir() {
+            stack.extend(children(&node, &path)?);
+        }
+        let is_link = node.meta.is_symlink();
+        let target = is_link.then(|| std::fs::read_link(node.host_path())).transpose()?;
+        files.push((to_stat(&node, &path, target.as_deref()), node));
+    }
+    Ok(())
+}
+
+/// What is in a folder, the last one first.
+fn children(dir: &Node, path: &Path) -> std::io::Result<Vec<PathEntry>> {
+    let children = Tree::children(dir)?.into_iter().rev();
+    Ok(children.map(|(name, node)| (path.join(name), node)).collect())
+}
+
+/// Sends the content of a file.
+async fn send_file(sender: &mpsc::Sender<Packet>, files: &[StatEntry], id: u32) -> Result<()> {
+    let r#type = PacketType::PacketData.into();
+    let file = usize::try_from(id).ok().and_then(|index| files.get(index));
+    let (_, node) = file.filter(|(_, node)| node.meta.is_file()).ok_or_else(|| {
+        BuildkitError::Output(format!("it asks for file {id}, which there is not"))
+    })?;
+    let node = node.clone();
+    let file = tokio::task::spawn_blocking(move || node.open()).await;
+    let mut file = tokio::fs::File::from_std(file.map_err(|_| BuildkitError::Interrupted)??);
+    loop {
+        let mut data = Vec::with_capacity(CHUNK_SIZE);
+        let is_end = file.read_buf(&mut data).await? == 0;
+        send_packet(sender, Packet { r#type, id, data, ..Packet::default() }).await?;
+        if is_end {
+            return Ok(());
+        }
+    }
+}
+
+async fn send_packet(sender: &mpsc::Sender<Packet>, packet: Packet) -> Result<()> {
+    sender.send(packet).await.map_err(|_| disconnected())
+}
+
+fn disconnected() -> BuildkitError {
+    BuildkitError::Output("it has gone".to_owned())
+}

@@ -1,0 +1,117 @@
+//! Accepts a root certificate that the user supplies. Everything that would fail later is refused here.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::{KeyPair, PublicKeyData};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+use swarm_api::NodeRole;
+use x509_parser::prelude::X509Certificate;
+use zeroize::Zeroizing;
+
+use super::cross::parse;
+use super::{BACKDATE, Root};
+use crate::trust::TrustStore;
+use crate::{CaError, new_csr};
+
+const CERTIFICATE: &str = "the CA certificate";
+const KEY: &str = "the CA key";
+/// Docker's rule: a root that ends soon would have to be rotated again at once.
+const MIN_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
+
+impl Root {
+    /// The user's root, if it can be used from `now` on for a year at least.
+    pub fn import(certificate_pem: &str, key_pem: &str, now: SystemTime) -> Result<Self, CaError> {
+        let certificates = CertificateDer::pem_slice_iter(certificate_pem.as_bytes());
+        let certificates: Result<Vec<_>, _> = certificates.collect();
+        match certificates.map_err(|e| CaError::malformed(CERTIFICATE, e))?.len() {
+            1 => {}
+            0 => return Err(CaError::malformed(CERTIFICATE, "there is no certificate in it")),
+            n => {
+                let message = format!("want one certificate, the root's own, found {n}");
+                return Err(CaError::malformed(CERTIFICATE, message));
+            }
+        }
+        let key = read_key(key_pem)?;
+        let key_pem = Zeroizing::new(key.serialize_pem());
+        let root = Self::from_pem(certificate_pem, Some(&key_pem))
+            .map_err(|e| CaError::malformed(CERTIFICATE, e))?;
+        let parsed = parse(&root)?;
+        check_purpose(&parsed)?;
+        check_validity(&parsed, now)?;
+        if parsed.public_key().raw != key.subject_public_key_info() {
+            return Err(CaError::malformed(KEY, "it is not the key of the CA certificate"));
+        }
+        root.self_test(now)?;
+        Ok(root)
+    }
+
+    /// Whether `other` has the same key: rotating to it would change nothing.
+    pub fn has_same_key(&self, other: &Root) -> bool {
+        match (parse(self), parse(other)) {
+            (Ok(this), Ok(other)) => this.public_key().raw == other.public_key().raw,
+            _ => false,
+        }
+    }
+
+    /// Issues a test certificate and verifies it as nodes will.
+    fn self_test(&self, now: SystemTime) -> Result<(), CaError> {
+        let (_, csr) = new_csr()?;
+        let leaf = self.issue(&csr, "probe", NodeRole::Worker, "probe", BACKDATE, now)?;
+        let leaf = CertificateDer::from_pem_slice(leaf.as_bytes())
+            .map_err(|e| CaError::malformed(CERTIFICATE, e))?;
+        let unusable = |e: &dyn std::fmt::Display| {
+            CaError::malformed(CERTIFICATE, format!("nodes would not believe it: {e}"))
+        };
+        let trust = TrustStore::from_pem(&self.certificate_pem).map_err(|e| unusable(&e))?;
+        trust.verify_ignoring_time(&[leaf]).map_err(|e| unusable(&e))
+    }
+}
+
+fn read_key(key_pem: &str) -> Result<Zeroizing<KeyPair>, CaError> {
+    if key_pem.contains("ENCRYPTED") {
+        return Err(CaError::malformed(KEY, "it is encrypted: decrypt it first"));
+    }
+    // The parser's message could contain parts of the key.
+    let invalid = |_| {
+        let message = "want a private key in PEM: PKCS#8, SEC 1 or PKCS#1; ECDSA, RSA or Ed25519";
+        CaError::malformed(KEY, message)
+    };
+    KeyPair::from_pem(key_pem).map(Zeroizing::new).map_err(invalid)
+}
+
+fn check_purpose(certificate: &X509Certificate<'_>) -> Result<(), CaError> {
+    let malformed = |e| CaError::malformed(CERTIFICATE, e);
+    let basic = certificate.basic_constraints().map_err(malformed)?;
+    if !basic.is_some_and(|b| b.value.ca) {
+        let message = "it is not a certificate authority's (basic constraints do not say CA)";
+        return Err(CaError::malformed(CERTIFICATE, message));
+    }
+    let usage = certificate.key_usage().map_err(malformed)?;
+    if usage.is_none_or(|u| u.value.key_cert_sign()) {
+        Ok(())
+    } else {
+        Err(CaError::malformed(CERTIFICATE, "its key usage forbids to sign certificates"))
+    }
+}
+
+fn check_validity(certificate: &X509Certificate<'_>, now: SystemTime) -> Result<(), CaError> {
+    let validity = certificate.validity();
+    let seconds = |time: SystemTime| {
+        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
+    };
+    let reject = |message: String| Err(CaError::malformed(CERTIFICATE, message));
+    if validity.not_after.timestamp() <= seconds(now) {
+        return reject(format!("it expired on {}", validity.not_after));
+    }
+    // The managers' clock may be behind the one that the root was made by.
+    if validity.not_before.timestamp() > seconds(now + BACKDATE) {
+        return reject(format!("it is not valid before {}", validity.not_before));
+    }
+    if validity.not_after.timestamp() < seconds(now + MIN_VALIDITY) {
+        let end = validity.not_after;
+        return reject(format!("it must be valid for a year at least, and ends on {end}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,270 @@
+//! Brings every short form into its long form, so that files can be merged and read in one shape:
+//! lists of `KEY=value` become maps, port and volume texts become maps, command lines become lists.
+//!
+//! Where variables were left in place, a short form that holds one stays as it is.
+
+mod mount;
+mod port;
+
+use crate::diagnostic::{Diagnostic, Report};
+use crate::node::{Entry, MergeMode, Node, Value};
+use crate::view::{View, join_path};
+
+/// Turns a value into its long form.
+type NormalizeFn = fn(&View<'_>, &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic>;
+
+/// The context of conversions to long forms.
+pub struct Normalizer<'a> {
+    pub report: &'a mut Report,
+    /// Whether variables were left in place.
+    pub keep_variables: bool,
+}
+
+impl Normalizer<'_> {
+    /// Whether a text still contains variables, so that it cannot be split yet.
+    fn has_variables(&self, text: &str) -> bool {
+        self.keep_variables && text.contains('$')
+    }
+}
+
+/// The keys of a service that have a short form.
+const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
+    (&["environment"], pairs_to_map),
+    (&["labels"], pairs_to_map),
+    (&["build"], build_to_map),
+    (&["build", "args"], pairs_to_map),
+    (&["build", "labels"], pairs_to_map),
+    (&["build", "extra_hosts"], hosts_to_list),
+    (&["deploy", "labels"], pairs_to_map),
+    (&["sysctls"], pairs_to_map),
+    (&["extra_hosts"], hosts_to_list),
+    (&["networks"], names_to_map),
+    (&["depends_on"], names_to_map),
+    (&["dns"], scalar_to_list),
+    (&["dns_search"], scalar_to_list),
+    (&["tmpfs"], scalar_to_list),
+    (&["label_file"], scalar_to_list),
+    (&["env_file"], env_files),
+    (&["command"], split_command),
+    (&["entrypoint"], split_command),
+    (&["healthcheck", "test"], shell_test),
+    (&["ports"], port::normalize),
+    (&["volumes"], mount::normalize),
+    (&["secrets"], references),
+    (&["configs"], references),
+];
+
+/// Reshapes one file.
+pub fn normalize(root: &mut Node, normalizer: &mut Normalizer<'_>) {
+    for (name, service, path) in section(root, "services") {
+        for (keys, rule) in SERVICE_RULES {
+            apply(service, keys, &join_path(&path, &name), *rule, normalizer);
+        }
+    }
+    for section_name in ["networks", "volumes", "secrets", "configs"] {
+        for (name, object, path) in section(root, section_name) {
+            let path = join_path(&path, &name);
+            apply(object, &["labels"], &path, pairs_to_map, normalizer);
+            normalize_external(object);
+        }
+    }
+}
+
+fn section<'a>(
+    root: &'a mut Node,
+    key: &'a str,
+) -> impl Iterator<Item = (String, &'a mut Node, String)> {
+    let entries = root.get_mut(key).map(Node::entries_mut).unwrap_or_default();
+    entries.iter_mut().map(move |entry| (entry.key.clone(), &mut entry.node, key.to_owned()))
+}
+
+fn apply(
+    node: &mut Node,
+    keys: &[&str],
+    path: &str,
+    rule: NormalizeFn,
+    normalizer: &mut Normalizer<'_>,
+) {
+    let Some((first, rest)) = keys.split_first() else {
+        match rule(&View::new(node, path), normalizer) {
+            Ok(None) => {}
+            Ok(Some(value)) => node.value = value,
+            Err(diagnostic) => {
+                normalizer.report.errors.push(diagnostic);
+                // The value is removed, so that it is reported only once.
+                node.value = Value::Null;
+            }
+        }
+        return;
+    };
+    if let Some(child) = node.get_mut(first) {
+        apply(child, rest, &join_path(path, first), rule, normalizer);
+    }
+}
+
+/// `[A=b, C]` becomes `{A: b, C: }`.
+fn pairs_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    let Value::List(_) = view.node.value else { return Ok(None) };
+    let mut entries: Vec<Entry> = Vec::new();
+    for item in view.items()? {
+        let text = item.node.scalar().ok_or_else(|| item.type_error("a text such as KEY=value"))?;
+        let position = &item.node.position;
+        let (key, value) = match text.split_once('=') {
+            Some((key, value)) => (key, Node::text(value, position)),
+            None => (text, Node::new(Value::Null, position)),
+        };
+        if key.is_empty() {
+            return Err(item.error(format!("\"{text}\": want KEY=value")));
+        }
+        entries.retain(|entry| entry.key != key);
+        entries.push(Entry::new(key, value));
+    }
+    Ok(Some(Value::Map(entries)))
+}
+
+/// `{host: ip}` becomes `[host=ip]`.
+fn hosts_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    let Value::Map(_) = view.node.value else { return Ok(None) };
+    let mut items = Vec::new();
+    for (entry, value) in view.entries()? {
+        let addresses = match value.node.value {
+            Value::List(_) => value.items()?,
+            _ => vec![value],
+        };
+        for address in addresses {
+            let text = format!("{}={}", entry.key, address.str()?);
+            items.push(Node::text(text, &address.node.position));
+        }
+    }
+    Ok(Some(Value::List(items)))
+}
+
+/// `[a, b]` becomes `{a: , b: }`.
+fn names_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    let Value::List(_) = view.node.value else { return Ok(None) };
+    let mut entries: Vec<Entry> = Vec::new();
+    for item in view.items()? {
+        let name = item.str()?;
+        if entries.iter().any(|entry| entry.key == name) {
+            return Err(item.error(format!("\"{name}\" stands here twice")));
+        }
+        entries.push(Entry::new(name, Node::new(Value::Null, &item.node.position)));
+    }
+    Ok(Some(Value::Map(entries)))
+}
+
+/// `.` becomes `{context: .}`.
+fn build_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    Ok(view.node.scalar().map(|_| wrap_in_map(view.node, "context").value))
+}
+
+/// `a` becomes `[a]`.
+fn scalar_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    Ok(view.node.scalar().map(|text| Value::List(vec![Node::text(text, &view.node.position)])))
+}
+
+/// `a` and `[a]` become `[{path: a}]`.
+fn env_files(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    let items = match &view.node.value {
+        Value::Scalar(_) => vec![view.clone()],
+        Value::List(_) => view.items()?,
+        _ => return Ok(None),
+    };
+    Ok(Some(Value::List(items.iter().map(|item| wrap_in_map(item.node, "path")).collect())))
+}
+
+/// `[a]` becomes `[{source: a}]`.
+fn references(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    let Value::List(_) = view.node.value else { return Ok(None) };
+    let items = view.items()?;
+    Ok(Some(Value::List(items.iter().map(|item| wrap_in_map(item.node, "source")).collect())))
+}
+
+/// Makes a map with one key of a text; other values stay.
+fn wrap_in_map(node: &Node, key: &str) -> Node {
+    match node.scalar() {
+        Some(text) => {
+            let entry = Entry::new(key, Node::text(text, &node.position));
+            Node::new(Value::Map(vec![entry]), &node.position)
+        }
+        None => node.clone(),
+    }
+}
+
+/// A command line becomes its words, as a shell would split it.
+fn split_command(
+    view: &View<'_>,
+    normalizer: &mut Normalizer<'_>,
+) -> Result<Option<Value>, Diagnostic> {
+    let Some(text) = view.node.scalar().filter(|text| !normalizer.has_variables(text)) else {
+        return Ok(None);
+    };
+    let args = shlex::split(text)
+        .ok_or_else(|| view.error(format!("\"{text}\": a quote is not closed")))?;
+    // Shows whether a hash began a comment: with another letter in its place there are more words.
+    if shlex::split(&text.replace('#', "_"))
+        .is_some_and(|uncommented| uncommented.len() > args.len())
+    {
+        let message = "what follows a # is left out, as in a shell: put it in quotes";
+        normalizer.report.warn(&view.node.position, &view.path, message);
+    }
+    let args = args.into_iter().map(|arg| Node::text(arg, &view.node.position)).collect();
+    Ok(Some(Value::List(args)))
+}
+
+/// A health check given as text is run by the shell.
+fn shell_test(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    let position = &view.node.position;
+    Ok(view.node.scalar().map(|text| {
+        Value::List(vec![Node::text("CMD-SHELL", position), Node::text(text, position)])
+    }))
+}
+
+/// `external: {name: x}` becomes `external: true` and `name: x`.
+fn normalize_external(object: &mut Node) {
+    let Some(name) = object.get("external").and_then(|node| node.get("name")).cloned() else {
+        return;
+    };
+    let Value::Map(entries) = &mut object.value else { return };
+    for entry in entries.iter_mut().filter(|entry| entry.key == "external") {
+        entry.node.value = Node::plain(true, &entry.position).value;
+    }
+    if !entries.iter().any(|entry| entry.key == "name") {
+        entries.push(Entry::new("name", name));
+    }
+}
+
+/// Makes a map of the entries that have a value.
+fn build_map(
+    origin: &Node,
+    entries: impl IntoIterator<Item = (&'static str, Option<Node>)>,
+) -> Node {
+    let entries = entries.into_iter().filter_map(|(key, node)| Some(Entry::new(key, node?)));
+    Node {
+        merge_mode: MergeMode::Merge,
+        ..Node::new(Value::Map(entries.collect()), &origin.position)
+    }
+}
+
+/// Replaces each text of a list by any number of nodes.
+fn expand_strings(
+    view: &View<'_>,
+    normalizer: &mut Normalizer<'_>,
+    mut expand: impl FnMut(&View<'_>, &str, &mut Report) -> Result<Vec<Node>, Diagnostic>,
+) -> Result<Option<Value>, Diagnostic> {
+    let Value::List(_) = view.node.value else { return Ok(None) };
+    let mut items = Vec::new();
+    for item in view.items()? {
+        match item.node.scalar() {
+            Some(text) if !normalizer.has_variables(text) => {
+                let expanded = expand(&item, text, normalizer.report);
+                items.extend(normalizer.report.record(expanded).unwrap_or_default());
+            }
+            None if item.node.is_null() => {
+                normalizer.report.errors.push(item.error("must not be empty"));
+            }
+            _ => items.push(item.node.clone()),
+        }
+    }
+    Ok(Some(Value::List(items)))
+}

@@ -1,0 +1,53 @@
+//! A service's volumes: `data:/data:ro` becomes its long form.
+
+use swarm_api::mount::Type;
+
+use super::{Normalizer, build_map, expand_strings};
+use crate::diagnostic::Diagnostic;
+use crate::node::{Node, Value};
+use crate::view::View;
+use crate::volume::{ShortVolume, parse_short};
+
+pub fn normalize(
+    view: &View<'_>,
+    normalizer: &mut Normalizer<'_>,
+) -> Result<Option<Value>, Diagnostic> {
+    expand_strings(view, normalizer, |item, text, report| {
+        let volume = parse_short(text).map_err(|error| item.error(error))?;
+        for option in &volume.unknown {
+            match option.as_str() {
+                "cached" | "delegated" | "consistent" => {}
+                "z" | "Z" => {
+                    let message = format!("\"{option}\" is ignored: mounts are not labelled");
+                    report.warn(&item.node.position, &item.path, message);
+                }
+                _ => {
+                    return Err(item.error(format!(
+                        "\"{text}\": unknown option \"{option}\": want ro, rw, nocopy or [r]slave"
+                    )));
+                }
+            }
+        }
+        Ok(vec![to_node(item.node, &volume)])
+    })
+}
+
+fn to_node(item: &Node, volume: &ShortVolume) -> Node {
+    let position = &item.position;
+    let kind = if volume.kind == Type::Bind { "bind" } else { "volume" };
+    let text = |text: &String| Node::text(text, position);
+    let propagation = volume.propagation.as_ref().map(text);
+    let nocopy = volume.nocopy.then(|| Node::plain(true, position));
+    let source = (!volume.source.is_empty()).then(|| text(&volume.source));
+    build_map(
+        item,
+        [
+            ("type", Some(Node::text(kind, position))),
+            ("source", source),
+            ("target", Some(text(&volume.target))),
+            ("read_only", volume.read_only.then(|| Node::plain(true, position))),
+            ("bind", propagation.map(|p| build_map(item, [("propagation", Some(p))]))),
+            ("volume", nocopy.map(|n| build_map(item, [("nocopy", Some(n))]))),
+        ],
+    )
+}

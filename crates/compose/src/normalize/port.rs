@@ -1,0 +1,40 @@
+//! A service's ports: `8080:80/udp` becomes its long form, a range one item per port.
+
+use swarm_api::port;
+
+use super::{Normalizer, build_map, expand_strings};
+use crate::diagnostic::Diagnostic;
+use crate::node::{Node, Value};
+use crate::view::View;
+
+pub fn normalize(
+    view: &View<'_>,
+    normalizer: &mut Normalizer<'_>,
+) -> Result<Option<Value>, Diagnostic> {
+    // Each range is short; a file may have many of them.
+    let mut count = 0;
+    expand_strings(view, normalizer, |item, text, _| {
+        let ports = port::parse_short(text).map_err(|error| item.error(error))?;
+        count += ports.len();
+        if count > port::MAX_PER_SERVICE {
+            return Err(item.error(port::PortError::TooMany(text.to_owned())));
+        }
+        Ok(ports.iter().map(|port| to_node(item.node, port)).collect())
+    })
+}
+
+fn to_node(item: &Node, port: &swarm_api::PortConfig) -> Node {
+    let position = &item.position;
+    let host_ip = (!port.host_ip.is_empty()).then(|| Node::text(&port.host_ip, position));
+    let published = (port.published > 0).then(|| Node::plain(port.published, position));
+    build_map(
+        item,
+        [
+            ("target", Some(Node::plain(port.target, position))),
+            ("published", published),
+            ("protocol", Some(Node::text(port::protocol_name(port.protocol()), position))),
+            ("mode", Some(Node::text("ingress", position))),
+            ("host_ip", host_ip),
+        ],
+    )
+}

@@ -1,0 +1,106 @@
+//! Makes a merged document independent of the place that it is deployed from: paths become absolute, and variables that
+//! only the `.env` file has are replaced by their values.
+
+use std::collections::BTreeMap;
+
+use crate::diagnostic::Report;
+use crate::files::LoadContext;
+use crate::node::{Node, Value};
+use crate::view::View;
+
+/// Lists of a service whose items contain a path on the user's machine, and the key of that path.
+const PATH_KEYS: [(&str, &str); 2] = [("env_file", "path"), ("volumes", "source")];
+
+/// Changes `root`, which is in its long forms. `interpolated` says that its dollar signs are plain characters.
+pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
+    let resolve_node = |node: &mut Node| make_absolute(node, context, interpolated);
+    for section in ["secrets", "configs"] {
+        for object in root.get_mut(section).map(Node::entries_mut).unwrap_or_default() {
+            object.node.get_mut("file").into_iter().for_each(resolve_node);
+        }
+    }
+    for service in root.get_mut("services").map(Node::entries_mut).unwrap_or_default() {
+        for (list, key) in PATH_KEYS {
+            for item in items(&mut service.node, list) {
+                if list == "env_file" || item.get("type").and_then(Node::scalar) == Some("bind") {
+                    item.get_mut(key).into_iter().for_each(resolve_node);
+                }
+            }
+        }
+        let build_context =
+            service.node.get_mut("build").and_then(|build| build.get_mut("context"));
+        build_context.into_iter().for_each(resolve_node);
+        items(&mut service.node, "label_file").iter_mut().for_each(resolve_node);
+        items(&mut service.node, "security_opt").iter_mut().for_each(|option| {
+            resolve_seccomp_path(option, context, interpolated);
+        });
+        if interpolated {
+            fill_environment(&mut service.node, context);
+        }
+    }
+}
+
+/// Warns of secrets and configs whose variable is set only in the `.env` file: their data is never printed, so a deployment
+/// from elsewhere would miss it. `env` is the process's environment.
+pub fn warn_dotenv_only(
+    root: &Node,
+    context: &LoadContext,
+    env: &BTreeMap<String, String>,
+    report: &mut Report,
+) {
+    for section in ["secrets", "configs"] {
+        for (_, object) in report.map(&View::new(root, ""), section) {
+            let Some(variable) = object.get("environment") else { continue };
+            let name = variable.str().unwrap_or_default();
+            if context.env.contains_key(name) && !env.contains_key(name) {
+                let message =
+                    format!("{name} is only in .env: set it where you deploy what is shown");
+                report.warn(&variable.node.position, &variable.path, message);
+            }
+        }
+    }
+}
+
+fn items<'a>(service: &'a mut Node, key: &str) -> &'a mut [Node] {
+    match service.get_mut(key).map(|node| &mut node.value) {
+        Some(Value::List(items)) => items,
+        _ => &mut [],
+    }
+}
+
+/// `seccomp=./profile.json` names a file too.
+fn resolve_seccomp_path(option: &mut Node, context: &LoadContext, interpolated: bool) {
+    let Value::Scalar(scalar) = &mut option.value else { return };
+    let Some((key, file)) = scalar.text.split_once(['=', ':']) else { return };
+    if key.trim() == "seccomp" && !["builtin", "default", "unconfined"].contains(&file.trim()) {
+        let mut path = Node::text(file.trim(), &option.position);
+        make_absolute(&mut path, context, interpolated);
+        scalar.text = format!("seccomp={}", path.scalar().unwrap_or_default());
+    }
+}
+
+fn make_absolute(node: &mut Node, context: &LoadContext, interpolated: bool) {
+    let Value::Scalar(scalar) = &mut node.value else { return };
+    if interpolated {
+        // A path that is not UTF-8 is refused when the file is deployed.
+        if let Some(path) = context.resolve_path(&scalar.text).to_str() {
+            path.clone_into(&mut scalar.text);
+        }
+        return;
+    }
+    let base = context.base.display().to_string().replace('$', "$$");
+    if !scalar.text.starts_with(['/', '$', '~']) {
+        scalar.text = format!("{base}/{}", scalar.text.trim_start_matches("./"));
+    }
+}
+
+/// Gives keys without a value the variable's value on this machine.
+fn fill_environment(service: &mut Node, context: &LoadContext) {
+    for entry in service.get_mut("environment").map(Node::entries_mut).unwrap_or_default() {
+        if entry.node.is_null()
+            && let Some(value) = context.env.get(&entry.key)
+        {
+            entry.node = Node::text(value, &entry.position);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Writes the table as a document for users.
+
+use std::fmt::Write;
+
+use super::{Key, Status, keys};
+
+/// Text above the table.
+const INTRODUCTION: &str = include_str!("introduction.md");
+
+/// The support matrix, as in `docs/compose.md`.
+pub fn support_matrix() -> String {
+    let mut text = INTRODUCTION.to_owned();
+    for Key { path, status, note } in keys() {
+        let status = match status {
+            Status::Supported => "yes",
+            Status::Ignored => "ignored",
+            Status::Silent => "no effect",
+            Status::Unsupported => "**refused**",
+        };
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "| `{path}` | {status} | {note} |");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect_file;
+
+    /// `UPDATE_EXPECT=1` writes it anew.
+    #[test]
+    fn support_matrix_is_up_to_date() {
+        expect_file!["../../../../docs/compose.md"].assert_eq(&super::support_matrix());
+    }
+}

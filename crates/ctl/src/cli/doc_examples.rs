@@ -1,0 +1,121 @@
+//! Tests that each `swarmctl …` command in the documents is accepted, with its flags.
+
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use clap::error::ErrorKind;
+
+use super::Cli;
+
+const DOC_FILES: [&str; 2] = ["README.md", "deploy/demo/README.md"];
+const DOC_DIRS: [&str; 2] = ["docs", "docs/guide"];
+const COMMAND_PREFIX: &str = "swarmctl ";
+/// Words that end a command in a line of shell.
+const OPERATORS: [&str; 6] = ["|", "||", "&&", ">", "<", "2>&1"];
+/// Errors that are allowed in running text, which may name a command without its arguments. Code blocks must be complete,
+/// because readers copy them.
+const INCOMPLETE: [ErrorKind; 3] = [
+    ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+    ErrorKind::MissingRequiredArgument,
+    ErrorKind::MissingSubcommand,
+];
+
+/// A command in a document.
+struct Example {
+    line: usize,
+    args: Vec<String>,
+    in_block: bool,
+}
+
+impl Example {
+    /// The error with which the command line refuses it.
+    fn parse_error(&self) -> Option<String> {
+        let error = Cli::try_parse_from(&self.args).err()?;
+        let is_allowed = error.kind() == ErrorKind::DisplayHelp
+            || !self.in_block && INCOMPLETE.contains(&error.kind());
+        (!is_allowed).then(|| format!("{}: {}\n{error}", self.line, self.args.join(" ")))
+    }
+}
+
+fn doc_paths() -> Vec<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
+    let mut paths = DOC_FILES.map(|name| root.join(name)).to_vec();
+    for dir in DOC_DIRS {
+        let entries = std::fs::read_dir(root.join(dir)).unwrap();
+        paths.extend(entries.map(|entry| entry.unwrap().path()));
+    }
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
+    paths
+}
+
+/// The arguments of each `swarmctl` call in a line of shell.
+fn commands(line: &str) -> Vec<Vec<String>> {
+    let line = line.split(" # ").next().unwrap_or_default();
+    let calls = line.match_indices(COMMAND_PREFIX);
+    let calls = calls
+        .filter(|(index, _)| line[..*index].chars().next_back().is_none_or(|c| " (".contains(c)));
+    calls.map(|(index, _)| split_command(&line[index..], line[..index].ends_with('('))).collect()
+}
+
+/// The words of the command at the beginning of `line`. A command within brackets ends at the closing one.
+fn split_command(line: &str, in_parens: bool) -> Vec<String> {
+    let line = if in_parens { line.split(')').next().unwrap_or_default() } else { line };
+    let tokens = shlex::split(line).unwrap_or_else(|| panic!("no line of shell: {line}"));
+    let mut command = Vec::new();
+    for token in tokens.into_iter().take_while(|token| !OPERATORS.contains(&token.as_str())) {
+        let is_last = token.ends_with(';');
+        command.push(token.trim_end_matches(';').to_owned());
+        if is_last {
+            break;
+        }
+    }
+    command
+}
+
+/// All commands of a document: those in blocks, and in text those between backticks.
+fn find_examples(text: &str) -> Vec<Example> {
+    let mut in_block = false;
+    let mut examples = Vec::new();
+    for (line, text) in (1..).zip(text.lines()) {
+        if text.trim_start().starts_with("```") {
+            in_block = !in_block;
+            continue;
+        }
+        let commands = if in_block {
+            commands(text)
+        } else {
+            let spans = text.split('`').skip(1).step_by(2);
+            spans
+                .filter(|span| span.starts_with(COMMAND_PREFIX))
+                .map(|span| split_command(span, false))
+                .collect()
+        };
+        examples.extend(commands.into_iter().map(|args| Example { line, args, in_block }));
+    }
+    examples
+}
+
+#[test]
+fn documented_commands_parse() {
+    let (mut count, mut failures) = (0, Vec::new());
+    for path in doc_paths() {
+        let commands = find_examples(&std::fs::read_to_string(&path).unwrap());
+        count += commands.len();
+        let errors = commands.iter().filter_map(Example::parse_error);
+        failures.extend(errors.map(|error| format!("{}:{error}", path.display())));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(count > 100, "only {count} commands were found");
+}
+
+#[test]
+fn extracts_commands_from_shell_lines() {
+    let extract = |line: &str| commands(line).iter().map(|args| args.join(" ")).collect::<Vec<_>>();
+    assert_eq!(extract("eval \"$(swarmctl lab env m1)\""), ["swarmctl lab env m1"]);
+    assert_eq!(
+        extract("$ echo x | swarmctl secret create t - && ls"),
+        ["swarmctl secret create t -"]
+    );
+    assert_eq!(extract("do swarmctl ls a; done"), ["swarmctl ls a"]);
+    assert_eq!(extract("swarmctl ls 'a > b; c' # swarmctl or not"), ["swarmctl ls a > b; c"]);
+}

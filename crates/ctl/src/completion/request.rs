@@ -1,0 +1,98 @@
+//! What somebody has typed, as the shells tell it, and answers as they take them.
+
+use std::ffi::OsString;
+
+use clap_complete::CompletionCandidate;
+
+/// A shell that asks.
+pub enum ShellKind {
+    /// It takes `=` and `:` for ends of words, if these are among its signs for that.
+    Bash(String),
+    Zsh,
+    Fish,
+}
+
+/// The words of a line up to the place where somebody types. The last one is not complete, and may be empty.
+pub struct CommandLine {
+    pub args: Vec<OsString>,
+}
+
+impl CommandLine {
+    /// Reads what a script hands over: the shell's name and the words; from bash its signs between words, and the line.
+    pub fn parse(request: &[OsString]) -> Option<(ShellKind, Self)> {
+        let (shell, rest) = request.split_first()?;
+        match (shell.to_str()?, rest) {
+            ("bash", [word_breaks, line]) => {
+                let args = split(line.to_str()?).into_iter().map(OsString::from).collect();
+                Some((ShellKind::Bash(word_breaks.to_str()?.to_owned()), Self { args }))
+            }
+            ("zsh", args) => Some((ShellKind::Zsh, Self { args: args.to_vec() })),
+            ("fish", args) => Some((ShellKind::Fish, Self { args: args.to_vec() })),
+            _ => None,
+        }
+    }
+
+    /// The word that is being typed.
+    pub fn current(&self) -> &str {
+        self.args.last().and_then(|arg| arg.to_str()).unwrap_or_default()
+    }
+}
+
+impl ShellKind {
+    /// A candidate as the shell takes it.
+    pub fn format_candidate(&self, candidate: &CompletionCandidate, line: &CommandLine) -> String {
+        let value = candidate.get_value().to_string_lossy();
+        let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = help.lines().next().unwrap_or_default();
+        match self {
+            Self::Bash(word_breaks) => {
+                // What stands before such a sign is another word to it.
+                let break_index =
+                    line.current().rfind(|c: char| ":=".contains(c) && word_breaks.contains(c));
+                let rest =
+                    value.get(break_index.map_or(0, |index| index + 1)..).unwrap_or_default();
+                format!("{}\n", rest.replace(' ', "\\ "))
+            }
+            Self::Zsh => format!("{}:{help}\n", value.replace('\\', "\\\\").replace(':', "\\:")),
+            Self::Fish => format!("{value}\t{help}\n"),
+        }
+    }
+}
+
+/// The words of a line of shell, of which the last may lack its closing quote.
+fn split(line: &str) -> Vec<String> {
+    let closed = |quote: &'static str| Some((quote, shlex::split(&format!("{line}{quote}"))?));
+    let (quote, mut args) = ["", "\"", "'"].into_iter().find_map(closed).unwrap_or_default();
+    let has_trailing_space = line.ends_with(char::is_whitespace) && !line.ends_with("\\ ");
+    if quote.is_empty() && has_trailing_space {
+        args.push(String::new());
+    }
+    args
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn splits_incomplete_line() {
+        assert_eq!(split("swarmctl ps"), ["swarmctl", "ps"]);
+        assert_eq!(split("swarmctl ps "), ["swarmctl", "ps", ""]);
+        assert_eq!(
+            split("swarmctl ps --filter 'name=a b"),
+            ["swarmctl", "ps", "--filter", "name=a b"]
+        );
+        assert_eq!(split("swarmctl ps \""), ["swarmctl", "ps", ""]);
+    }
+
+    #[test]
+    fn formats_candidates_for_each_shell() {
+        let input = CommandLine { args: vec!["swarmctl".into(), "name=w".into()] };
+        let candidate = CompletionCandidate::new("name=web:1").help(Some("A service\nmore".into()));
+        let line = |shell: ShellKind| shell.format_candidate(&candidate, &input);
+        assert_eq!(line(ShellKind::Bash(" =:".into())), "web:1\n");
+        assert_eq!(line(ShellKind::Bash(" ".into())), "name=web:1\n");
+        assert_eq!(line(ShellKind::Zsh), "name=web\\:1:A service\n");
+        assert_eq!(line(ShellKind::Fish), "name=web:1\tA service\n");
+    }
+}

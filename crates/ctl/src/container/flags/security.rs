@@ -1,0 +1,147 @@
+//! Flags for what a container may do on its node, and what it shares with others there.
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::{list, pairs, set};
+use crate::input;
+
+#[derive(Args, Debug)]
+pub struct SecurityFlags {
+    /// Give it all rights and all devices of its node: root inside is root there
+    #[arg(long)]
+    privileged: bool,
+    /// Add a Linux capability; repeatable
+    #[arg(long, value_name = "CAPABILITY")]
+    cap_add: Vec<String>,
+    /// Drop a Linux capability; repeatable
+    #[arg(long, value_name = "CAPABILITY")]
+    cap_drop: Vec<String>,
+    /// Security option, as no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE; repeatable
+    #[arg(long, value_name = "OPTION")]
+    security_opt: Vec<String>,
+    /// Device of the node, as /dev/PATH[:/dev/PATH[:rwm]] or VENDOR/CLASS=NAME (CDI); repeatable
+    #[arg(long, value_name = "DEVICE")]
+    device: Vec<String>,
+    /// Rule for devices, as 'c 42:* rmw'; repeatable
+    #[arg(long, value_name = "RULE")]
+    device_cgroup_rule: Vec<String>,
+    /// GPUs: all, a number, or device=NAME
+    #[arg(long, value_name = "GPUS")]
+    gpus: Option<String>,
+    /// Kernel setting; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    sysctl: Vec<String>,
+    /// Whose processes it sees: host or container:NAME
+    #[arg(long, value_name = "MODE")]
+    pid: Option<String>,
+    /// Whose shared memory it uses: host, private, shareable, none or container:NAME
+    #[arg(long, value_name = "MODE")]
+    ipc: Option<String>,
+    /// Whose hostname it has: host
+    #[arg(long, value_name = "MODE")]
+    uts: Option<String>,
+    /// Whose users it has: host
+    #[arg(long, value_name = "MODE")]
+    userns: Option<String>,
+    /// Whose cgroups it sees: host or private
+    #[arg(long, value_name = "MODE")]
+    cgroupns: Option<String>,
+}
+
+impl SecurityFlags {
+    pub fn apply(&self, host: &mut Value) -> Result<()> {
+        let (names, paths): (Vec<_>, Vec<_>) =
+            self.device.iter().partition(|device| !device.starts_with('/') && device.contains('='));
+        let mut requests = Vec::new();
+        if !names.is_empty() {
+            requests.push(json!({ "Driver": "cdi", "DeviceIDs": names }));
+        }
+        requests.extend(self.gpus.as_deref().map(parse_gpus).transpose()?);
+        let devices: Vec<Value> = paths.into_iter().map(|path| parse_device(path)).collect();
+        let options = self.security_opt.iter().map(|option| parse_security_opt(option));
+        let options = options.collect::<Result<Vec<_>>>()?;
+        set(
+            host,
+            [
+                ("Privileged", if self.privileged { json!(true) } else { Value::Null }),
+                ("CapAdd", list(&self.cap_add)),
+                ("CapDrop", list(&self.cap_drop)),
+                ("SecurityOpt", list(&options)),
+                ("Devices", list(&devices)),
+                ("DeviceCgroupRules", list(&self.device_cgroup_rule)),
+                ("DeviceRequests", list(&requests)),
+                ("Sysctls", pairs("--sysctl", &self.sysctl)?),
+                ("PidMode", json!(self.pid)),
+                ("IpcMode", json!(self.ipc)),
+                ("UTSMode", json!(self.uts)),
+                ("UsernsMode", json!(self.userns)),
+                ("CgroupnsMode", json!(self.cgroupns)),
+            ],
+        );
+        Ok(())
+    }
+}
+
+/// `PATH[:PATH][:rwm]`
+fn parse_device(text: &str) -> Value {
+    let parts: Vec<&str> = text.split(':').collect();
+    let (source, target, permissions) = match parts[..] {
+        [source, target, permissions] => (source, target, permissions),
+        [source, target] if target.starts_with('/') => (source, target, "rwm"),
+        [source, permissions] => (source, source, permissions),
+        _ => (text, text, "rwm"),
+    };
+    json!({ "PathOnHost": source, "PathInContainer": target, "CgroupPermissions": permissions })
+}
+
+/// A profile is sent as it is in the file, which the node may not have.
+fn parse_security_opt(option: &str) -> Result<String> {
+    match option.split_once('=') {
+        Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin" | "default") => {
+            let profile = input::read_text(file);
+            Ok(format!("seccomp={}", profile.with_context(|| format!("cannot read {file}"))?))
+        }
+        _ => Ok(option.to_owned()),
+    }
+}
+
+fn parse_gpus(text: &str) -> Result<Value> {
+    let text = text.trim_matches('"');
+    let mut request = json!({ "Driver": "", "Capabilities": [["gpu"]] });
+    match (text, text.parse::<u32>(), text.strip_prefix("device=")) {
+        ("all", ..) => request["Count"] = json!(-1),
+        (_, Ok(count), _) => request["Count"] = json!(count),
+        (_, _, Some(names)) => request["DeviceIDs"] = json!(names.split(',').collect::<Vec<_>>()),
+        _ => bail!("invalid --gpus \"{text}\": want all, a number, or device=NAME"),
+    }
+    Ok(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_device_target_and_permissions() {
+        let parse = |text: &str| {
+            let device = parse_device(text);
+            ["PathOnHost", "PathInContainer", "CgroupPermissions"]
+                .map(|key| device[key].as_str().unwrap().to_owned())
+                .join(" ")
+        };
+        assert_eq!(parse("/dev/fuse"), "/dev/fuse /dev/fuse rwm");
+        assert_eq!(parse("/dev/fuse:r"), "/dev/fuse /dev/fuse r");
+        assert_eq!(parse("/dev/sda:/dev/xvda"), "/dev/sda /dev/xvda rwm");
+        assert_eq!(parse("/dev/sda:/dev/xvda:r"), "/dev/sda /dev/xvda r");
+    }
+
+    #[test]
+    fn parses_gpu_count_and_device_ids() {
+        assert_eq!(parse_gpus("all").unwrap()["Count"], -1);
+        assert_eq!(parse_gpus("2").unwrap()["Count"], 2);
+        assert_eq!(parse_gpus("\"device=0,1\"").unwrap()["DeviceIDs"], json!(["0", "1"]));
+        assert!(parse_gpus("many").is_err());
+    }
+}

@@ -1,0 +1,166 @@
+//! What an engine tells while it works on an image: lines of JSON. On a terminal each layer has a line that changes.
+
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::{Result, bail};
+use futures::TryStreamExt;
+use http_body_util::BodyExt;
+use hyper::Response;
+use hyper::body::Incoming;
+use serde_json::Value;
+use swarm_api::sanitize::{escape_control, escape_single_line};
+use tokio::io::AsyncBufReadExt;
+use tokio_util::io::StreamReader;
+
+use super::connection_lost;
+
+/// Where the steps are shown.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum ProgressOutput {
+    Quiet,
+    Stdout,
+    /// On standard error, because the output belongs to something else.
+    Stderr,
+}
+
+impl ProgressOutput {
+    fn write(self, text: &str) -> io::Result<()> {
+        match self {
+            Self::Quiet => Ok(()),
+            Self::Stdout => crate::output::raw(text.as_bytes()),
+            Self::Stderr => io::stderr().lock().write_all(text.as_bytes()),
+        }
+    }
+
+    /// Columns and rows, if it is a terminal.
+    fn size(self) -> Option<(usize, usize)> {
+        let is_terminal = match self {
+            Self::Quiet => false,
+            Self::Stdout => io::stdout().is_terminal(),
+            Self::Stderr => io::stderr().is_terminal(),
+        };
+        let (width, height) = terminal_size::terminal_size().filter(|_| is_terminal)?;
+        Some((width.0.into(), height.0.into()))
+    }
+}
+
+/// Reads what an engine tells to its end, and fails if its work does. What it tells to programs is returned.
+pub async fn display_progress(
+    response: Response<Incoming>,
+    output: ProgressOutput,
+) -> Result<Vec<Value>> {
+    let body = response.into_body().into_data_stream().map_err(io::Error::other);
+    let mut lines = StreamReader::new(body).lines();
+    let mut renderer = Renderer { size: output.size(), ..Renderer::default() };
+    let mut aux = Vec::new();
+    while let Some(line) = lines.next_line().await.map_err(connection_lost)? {
+        let line: Value = serde_json::from_str(&line).unwrap_or_default();
+        if let Some(error) = line["error"].as_str() {
+            bail!("{}", error.trim_end());
+        }
+        output.write(&renderer.draw(&line))?;
+        if !line["aux"].is_null() {
+            aux.push(line["aux"].clone());
+        }
+    }
+    Ok(aux)
+}
+
+/// The lines that can still change.
+#[derive(Default)]
+struct Renderer {
+    /// Columns and rows of the terminal.
+    size: Option<(usize, usize)>,
+    /// The layers that have a line, the oldest first, and what it says.
+    layers: Vec<(String, String)>,
+}
+
+impl Renderer {
+    /// The text that shows a step.
+    fn draw(&mut self, message: &Value) -> String {
+        let text = |key: &str| message[key].as_str().unwrap_or_default();
+        if let Some(stream) = message["stream"].as_str() {
+            self.layers.clear();
+            return escape_control(stream).into_owned();
+        }
+        let (id, status, progress) = (text("id"), text("status"), text("progress"));
+        if status.is_empty() || (self.size.is_none() && !progress.is_empty()) {
+            return String::new();
+        }
+        if id.is_empty() {
+            self.layers.clear();
+            return format!("{}\n", escape_single_line(status));
+        }
+        let line = format!("{id}: {status} {progress}");
+        let line = escape_single_line(line.trim_end());
+        match self.size {
+            Some((width, height)) => {
+                // The last column stays free: a terminal may go to the next line after it.
+                let line: String = line.chars().take(width.saturating_sub(1)).collect();
+                self.redraw(id, line, height)
+            }
+            None => {
+                let is_duplicate =
+                    self.layers.iter().any(|(layer, last)| layer == id && *last == line);
+                if is_duplicate {
+                    return String::new();
+                }
+                self.layers.retain(|(layer, _)| layer != id);
+                self.layers.push((id.to_owned(), line.to_string()));
+                format!("{line}\n")
+            }
+        }
+    }
+
+    fn redraw(&mut self, id: &str, line: String, height: usize) -> String {
+        let Some(index) = self.layers.iter().position(|(layer, _)| layer == id) else {
+            self.layers.push((id.to_owned(), String::new()));
+            return format!("{line}\n");
+        };
+        let up = self.layers.len() - index;
+        // What has left the screen cannot be changed.
+        if up >= height { String::new() } else { format!("\x1b[{up}A\x1b[2K{line}\r\x1b[{up}B") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn render(size: Option<(usize, usize)>, messages: &[Value]) -> String {
+        let mut renderer = Renderer { size, ..Renderer::default() };
+        messages.iter().map(|message| renderer.draw(message)).collect()
+    }
+
+    #[test]
+    fn omits_progress_bars_without_terminal() {
+        let messages = [
+            json!({"id": "1", "status": "Pulling from library/web"}),
+            json!({"id": "ab", "status": "Downloading", "progress": "[=>  ] 1kB/3kB"}),
+            json!({"id": "ab", "status": "Download complete"}),
+            json!({"id": "ab", "status": "Download complete"}),
+            json!({"status": "Digest: sha256:\u{1b}[2J"}),
+            json!({"aux": {"Tag": "1"}}),
+        ];
+        assert_eq!(
+            render(None, &messages),
+            "1: Pulling from library/web\nab: Download complete\nDigest: sha256:\\u{1b}[2J\n"
+        );
+    }
+
+    #[test]
+    fn updates_layer_lines_on_terminal() {
+        let messages = [
+            json!({"id": "ab", "status": "Waiting"}),
+            json!({"id": "cd", "status": "Waiting"}),
+            json!({"id": "ab", "status": "Downloading", "progress": "[=>  ] 1kB/3kB"}),
+        ];
+        assert_eq!(
+            render(Some((20, 24)), &messages),
+            "ab: Waiting\ncd: Waiting\n\x1b[2A\x1b[2Kab: Downloading [=>\r\x1b[2B"
+        );
+        assert_eq!(render(Some((20, 2)), &messages), "ab: Waiting\ncd: Waiting\n");
+    }
+}

@@ -1,0 +1,228 @@
+//! Errors as users see them: one line each, and an exit code.
+
+use std::error::Error as _;
+use std::fmt::{Display, Formatter};
+use std::io;
+use std::num::{IntErrorKind, ParseIntError};
+use std::process::ExitCode;
+
+use anyhow::{Error, Result};
+use clap::error::{ContextKind, ContextValue};
+use tonic::Code;
+
+/// Exit code after Ctrl-C, as shells have it.
+const EXIT_INTERRUPTED: u8 = 130;
+/// Exit code after SIGTERM, as shells have it.
+const EXIT_TERMINATED: u8 = 143;
+/// Exit code for a wrong command line, as most tools have it.
+const EXIT_USAGE: u8 = 2;
+
+/// Exit code of `run` if there is no container whose code it could have, as with Docker.
+pub const EXIT_RUN_FAILED: u8 = 125;
+
+/// An error that the daemon returned.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DaemonError {
+    /// Its gRPC code.
+    pub code: Code,
+    /// Its message.
+    pub message: String,
+}
+
+impl Display for DaemonError {
+    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for DaemonError {}
+
+impl From<tonic::Status> for DaemonError {
+    fn from(status: tonic::Status) -> Self {
+        let message = match status.message() {
+            "" => format!("the daemon answered {:?} without a reason", status.code()),
+            message => message.to_owned(),
+        };
+        DaemonError { code: status.code(), message }
+    }
+}
+
+/// Ends the command with this exit code and without a message, because everything was printed already.
+#[derive(Debug)]
+pub struct SilentExit(pub u8);
+
+impl Display for SilentExit {
+    fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
+        write!(f, "exit code {}", self.0)
+    }
+}
+
+impl std::error::Error for SilentExit {}
+
+/// The error for a wait that the user ended.
+pub fn interrupted() -> Error {
+    SilentExit(EXIT_INTERRUPTED).into()
+}
+
+/// The error for a command that was told to end.
+pub fn terminated() -> Error {
+    SilentExit(EXIT_TERMINATED).into()
+}
+
+/// Whether the daemon reported that the object does not exist.
+pub fn is_not_found(error: &Error) -> bool {
+    error.downcast_ref::<DaemonError>().is_some_and(|r| r.code == Code::NotFound)
+}
+
+/// Whether the daemon reported that the object is in use, for example by a service.
+pub fn is_in_use(error: &Error) -> bool {
+    error.downcast_ref::<DaemonError>().is_some_and(|r| r.code == Code::FailedPrecondition)
+}
+
+/// Whether the object was changed by someone else between reading and writing.
+pub fn is_stale(error: &Error) -> bool {
+    error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::Aborted)
+}
+
+/// Refuses a flag of Docker's that is not built here.
+pub fn reject_unsupported(flag: &str, is_set: bool) -> Result<()> {
+    if is_set { Err(anyhow::anyhow!("{flag} is not supported yet")) } else { Ok(()) }
+}
+
+/// Combines the errors of a command with several arguments into one, or returns success.
+pub fn join_errors(errors: Vec<Error>) -> Result<()> {
+    if errors.is_empty() {
+        return Ok(());
+    }
+    let lines: Vec<String> = errors.iter().map(|e| format!("{e:#}")).collect();
+    Err(anyhow::anyhow!(lines.join("\n")))
+}
+
+/// Prints an error of the command line in one line, and returns the exit code for it. `run` has one of its own, so that it is not
+/// taken for the container's.
+pub fn report_usage_error(error: &clap::Error, is_run: bool) -> ExitCode {
+    crate::output::diagnostic(usage_message(error));
+    ExitCode::from(if is_run { EXIT_RUN_FAILED } else { EXIT_USAGE })
+}
+
+fn usage_message(error: &clap::Error) -> String {
+    let command = match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(name)) => name,
+        _ => return condense(&simplify_int_error(error)),
+    };
+    if let Some(message) = crate::unsupported::message(command) {
+        return format!("error: {message}");
+    }
+    let suggestions = match error.get(ContextKind::SuggestedSubcommand) {
+        Some(ContextValue::Strings(names)) => names.as_slice(),
+        _ => &[],
+    };
+    // `leave` is never run because of a guess.
+    if suggestions.iter().any(|name| name == "leave") {
+        format!("error: unrecognized command '{command}': see 'swarmctl --help'")
+    } else {
+        condense(&error.to_string())
+    }
+}
+
+/// The error, with a reason that does not speak of strings and types where a number is wanted.
+fn simplify_int_error(error: &clap::Error) -> String {
+    let text = error.to_string();
+    let Some(reason) = error.source().and_then(|source| source.downcast_ref::<ParseIntError>())
+    else {
+        return text;
+    };
+    let message = match reason.kind() {
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "the number is too large",
+        _ => "want a whole number",
+    };
+    text.replace(&reason.to_string(), message)
+}
+
+/// The error, and in parentheses what was perhaps meant, without the usage that follows.
+fn condense(message: &str) -> String {
+    let (error, rest) = message.split_once("\n\n").unwrap_or((message, ""));
+    let joined = |lines: &str| lines.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    let tips = rest.split("\n\n").flat_map(|text| text.split("tip: ").skip(1));
+    // How a flag could be a value helps nobody who has mistyped one.
+    let tips = tips.map(|tip| joined(tip.trim_end())).filter(|tip| !tip.starts_with("to pass "));
+    let tips: String = tips.map(|tip| format!(" ({tip})")).collect();
+    joined(error).trim_end().to_owned() + &tips
+}
+
+/// Prints the error on stderr and returns its exit code.
+pub fn report(error: &Error) -> ExitCode {
+    if let Some(SilentExit(code)) = error.downcast_ref::<SilentExit>() {
+        return ExitCode::from(*code);
+    }
+    let is_broken_pipe = error
+        .chain()
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|e| e.kind() == io::ErrorKind::BrokenPipe);
+    // `swarmctl … | head` ends quietly, as every tool does.
+    if is_broken_pipe {
+        return ExitCode::SUCCESS;
+    }
+    for line in format!("{error:#}").lines() {
+        crate::output::diagnostic(format_args!("error: {line}"));
+    }
+    ExitCode::FAILURE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joins_multiple_errors() {
+        let joined = join_errors(vec![anyhow::anyhow!("no a"), anyhow::anyhow!("no b")]);
+        assert_eq!(joined.unwrap_err().to_string(), "no a\nno b");
+        assert!(join_errors(vec![]).is_ok());
+    }
+
+    #[test]
+    fn condenses_usage_errors_to_one_line() {
+        let message =
+            "error: invalid value 'x'\n  [possible values: a, b]\n\nFor more, try --help\n";
+        assert_eq!(condense(message), "error: invalid value 'x' [possible values: a, b]");
+        let message = "error: unrecognized 'nod'\n\n  tip: there is 'node'\n\nUsage: swarmctl\n";
+        assert_eq!(condense(message), "error: unrecognized 'nod' (there is 'node')");
+        let message = "error: no '-x'\n\n  tip: to pass '-x' as a value, use '-- -x'\n\nUsage: x\n";
+        assert_eq!(condense(message), "error: no '-x'");
+    }
+
+    #[test]
+    fn simplifies_integer_parse_errors() {
+        let message = |text: &str| {
+            let args = ["swarmctl", "service", "create", "--replicas", text, "busybox"];
+            usage_message(&crate::Cli::parse_args(args).unwrap_err())
+        };
+        assert_eq!(
+            message("two"),
+            "error: invalid value 'two' for '--replicas <N>': want a whole number"
+        );
+        assert!(message("99999999999999999999").ends_with("the number is too large"));
+    }
+
+    #[test]
+    fn explains_docker_commands_and_never_suggests_leave() {
+        let message = |args: &[&str]| {
+            let argv = std::iter::once("swarmctl").chain(args.iter().copied());
+            usage_message(&crate::Cli::parse_args(argv).unwrap_err())
+        };
+        let actual = message(&["scale", "web=2"]);
+        assert!(actual.contains("'swarmctl service scale SERVICE=N'"), "{actual}");
+        assert_eq!(message(&["search"]), "error: 'search' is not built yet");
+        for args in [&["search"][..], &["leav"], &["swarm", "leaves"]] {
+            let actual = message(args);
+            assert!(!actual.contains("'leave'") && !actual.contains("tip"), "{actual}");
+        }
+        assert!(message(&["nod", "ls"]).contains("'node'"), "{}", message(&["nod", "ls"]));
+    }
+
+    #[test]
+    fn detects_stale_version_by_code() {
+        let error = |code| Error::from(DaemonError { code, message: "changed".into() });
+        assert!(is_stale(&error(Code::Aborted)) && !is_stale(&error(Code::Unknown)));
+    }
+}

@@ -1,0 +1,93 @@
+//! `swarmctl inspect`: anything in full, found by its name or id as Docker's command finds it.
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use hyper::StatusCode;
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::container::NodeFlag;
+use crate::engine::{ApiError, Engine, has_status, path};
+use crate::inspect::{FormatFlags, print};
+
+/// Kinds of objects in the order in which they are looked for, and where an engine has them.
+const KINDS: [(&str, &str); 9] = [
+    (CONTAINER, "containers"),
+    ("image", "images"),
+    ("network", "networks"),
+    ("volume", "volumes"),
+    ("service", "services"),
+    ("task", "tasks"),
+    ("node", "nodes"),
+    ("secret", "secrets"),
+    ("config", "configs"),
+];
+const CONTAINER: &str = "container";
+/// The calls that show containers and images have one more word.
+const JSON_SUFFIX_COLLECTIONS: [&str; 2] = ["containers", "images"];
+
+fn kinds() -> PossibleValuesParser {
+    PossibleValuesParser::new(KINDS.map(|(kind, _)| kind))
+}
+
+/// Flags of `inspect`.
+#[derive(Args, Debug)]
+pub struct InspectFlags {
+    /// Only look for objects of this kind
+    #[arg(long = "type", value_name = "KIND", value_parser = kinds())]
+    kind: Option<String>,
+    #[command(flatten)]
+    form: FormatFlags,
+    /// Containers, tasks, images, services, nodes or others
+    #[arg(value_name = "OBJECT", required = true)]
+    objects: Vec<String>,
+}
+
+impl InspectFlags {
+    /// Shows all there is to say of the objects.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let (mut objects, mut errors) = (Vec::new(), Vec::new());
+        for name in &self.objects {
+            match self.find(client, name).await {
+                Ok(object) => objects.push(object),
+                Err(error) => errors.push(error),
+            }
+        }
+        print(&objects, errors, &self.form)
+    }
+
+    async fn find(&self, client: &Client, name: &str) -> Result<Value> {
+        let engine = Engine::new(client, None);
+        let matches_type =
+            |kind: &str| self.kind.as_deref().is_none_or(|expected| expected == kind);
+        for (_, collection) in KINDS.iter().filter(|(kind, _)| matches_type(kind)) {
+            let segments = [*collection, name, "json"];
+            let segments = if JSON_SUFFIX_COLLECTIONS.contains(collection) {
+                &segments[..]
+            } else {
+                &segments[..2]
+            };
+            match engine.get(path(segments, &[])).await {
+                Err(error) if is_absent(&error) => {}
+                result => return result,
+            }
+        }
+        // It may be on another node.
+        if matches_type(CONTAINER) {
+            match NodeFlag::default().find(client, name).await {
+                Err(error) if is_absent(&error) => {}
+                container => return Ok(container?.inspect),
+            }
+        }
+        let kind = self.kind.as_deref().unwrap_or("object");
+        Err(ApiError::not_found(format!("no such {kind}: {name}")).into())
+    }
+}
+
+/// Whether there is no such object, or this node knows none of its kind because it is no manager.
+fn is_absent(error: &anyhow::Error) -> bool {
+    [StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE]
+        .into_iter()
+        .any(|status| has_status(error, status))
+}

@@ -1,0 +1,58 @@
+//! Computes the pauses that a service's own spec causes, so that a wait for it does not end too early.
+
+use std::time::Duration;
+
+use swarm_api::time::{or_default, to_std};
+use swarm_api::{Service, Task, TaskState};
+
+/// The longest time without news of its tasks: between two steps of an update, before a restart, until a health check has a
+/// result, or until an old task has stopped.
+pub fn max_expected_delay(service: &Service) -> Duration {
+    let Some(spec) = &service.spec else { return Duration::ZERO };
+    let or_zero =
+        |duration: Option<&prost_types::Duration>| duration.map_or(Duration::ZERO, to_std);
+    let updates = [&spec.update, &spec.rollback].into_iter().flatten();
+    let update_delays = updates.map(|u| or_zero(u.delay.as_ref()) + or_zero(u.monitor.as_ref()));
+    let task = spec.task.as_ref();
+    let restart = task.and_then(|t| t.restart).and_then(|r| r.delay);
+    let container = task.and_then(|t| t.container.as_ref());
+    let health = container.and_then(|c| c.healthcheck.as_ref()).map_or(Duration::ZERO, |check| {
+        let attempt = or_default(check.interval.as_ref(), Duration::ZERO)
+            .saturating_add(or_zero(check.timeout.as_ref()));
+        or_zero(check.start_period.as_ref())
+            .saturating_add(attempt.saturating_mul(check.retries.max(1)))
+    });
+    let stop = container.map_or(Duration::ZERO, |c| or_zero(c.stop_grace_period.as_ref()));
+    update_delays.chain([or_zero(restart.as_ref()), health, stop]).max().unwrap_or_default()
+}
+
+/// Whether one of its tasks does something that may take long: it runs a job, or pulls an image. Nodes end downloads that
+/// make no progress by themselves.
+pub fn is_busy(service: &Service, tasks: &[&Task]) -> bool {
+    let is_busy_state = |state| match state {
+        TaskState::Preparing => true,
+        TaskState::Running => service.job_status.is_some(),
+        _ => false,
+    };
+    tasks.iter().any(|t| is_busy_state(t.state()))
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::time::to_proto;
+    use swarm_api::{ServiceSpec, UpdateConfig};
+
+    use super::*;
+
+    #[test]
+    fn update_delay_extends_deadline() {
+        let delay = Some(to_proto(Duration::from_secs(900)));
+        let update = Some(UpdateConfig { delay, ..UpdateConfig::default() });
+        let spec = Some(ServiceSpec { update, ..ServiceSpec::default() });
+        assert_eq!(
+            max_expected_delay(&Service { spec, ..Service::default() }),
+            Duration::from_secs(900)
+        );
+        assert_eq!(max_expected_delay(&Service::default()), Duration::ZERO);
+    }
+}

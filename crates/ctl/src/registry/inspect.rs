@@ -1,0 +1,33 @@
+//! `swarmctl registry inspect`.
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::json;
+
+use crate::client::Client;
+use crate::inspect::{self, FormatFlags};
+use crate::registry_auth::cluster::{NAME, cluster_registry};
+
+/// Flags of `registry inspect`.
+#[derive(Args, Debug)]
+pub struct InspectFlags {
+    #[command(flatten)]
+    form: FormatFlags,
+}
+
+impl InspectFlags {
+    /// Shows what other machines need to use it.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let registry = cluster_registry(client).await?;
+        let auth = registry.auth.unwrap_or_default();
+        let details = json!({
+            "Registry": auth.registry,
+            "Hosts": registry.hosts,
+            "Service": NAME,
+            "Username": auth.username,
+            "Password": auth.password,
+            "Certificate": registry.certificate_pem,
+        });
+        inspect::print(&[details], Vec::new(), &self.form)
+    }
+}

@@ -1,0 +1,43 @@
+//! `swarmctl registry ls`.
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::json;
+use swarm_api::{GetRegistryRequest, GetServiceRequest};
+
+use crate::client::{Client, call};
+use crate::error::is_not_found;
+use crate::listing::{Column, ListFlags, Listing};
+use crate::registry_auth::cluster::NAME;
+
+const COLUMNS: &[Column] =
+    &[("REGISTRY", "Registry"), ("SERVICE", "Service"), ("REPLICAS", "Replicas")];
+
+/// Flags of `registry ls`.
+#[derive(Args, Debug)]
+pub struct LsFlags {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl LsFlags {
+    /// Shows the registry, if there is one.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let mut rows = Vec::new();
+        if let Some(registry) = call!(client, get_registry, GetRegistryRequest {})?.registry {
+            let request = GetServiceRequest { service: NAME.to_owned() };
+            let counts = match call!(client, get_service, request) {
+                Ok(response) => response.counts.unwrap_or_default(),
+                // Somebody has removed its service.
+                Err(error) if is_not_found(&error) => swarm_api::ServiceCounts::default(),
+                Err(error) => return Err(error),
+            };
+            rows.push(json!({
+                "Registry": registry.hosts.first(),
+                "Service": NAME,
+                "Replicas": format!("{}/{}", counts.running, counts.desired),
+            }));
+        }
+        Listing { columns: COLUMNS, rows, key: "Registry" }.print(&self.list)
+    }
+}

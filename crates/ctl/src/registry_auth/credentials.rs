@@ -1,0 +1,284 @@
+//! A user's registry credentials, stored where Docker stores them: in `config.json` of `$DOCKER_CONFIG` or `~/.docker`, or
+//! with the credential helpers that this file names. A login with either command line is valid for both.
+
+use std::fs;
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value, json};
+use swarm_api::RegistryAuth;
+
+use super::{DOCKER_HUB, parse_host};
+
+/// Docker's key for the login at Docker Hub.
+const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
+/// The user name with which credential helpers mark an identity token.
+const TOKEN_USER: &str = "<token>";
+/// The answer of credential helpers that have no login, which is part of their protocol.
+const NOT_FOUND: &str = "credentials not found in native keychain";
+
+/// The content of the file.
+pub struct Credentials {
+    path: PathBuf,
+    config: Map<String, Value>,
+}
+
+/// Where a login is stored.
+#[derive(Debug, PartialEq)]
+pub enum StorageLocation {
+    /// In plain text in this file.
+    File(PathBuf),
+    /// With the credential helper of this name.
+    Helper(String),
+}
+
+impl Credentials {
+    /// Reads the user's credentials; there are none without a file.
+    pub fn open() -> Result<Self> {
+        let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
+        let dir = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
+        let dir = dir.context("neither DOCKER_CONFIG nor HOME says where credentials are kept")?;
+        Self::load(dir.join("config.json"))
+    }
+
+    fn load(path: PathBuf) -> Result<Self> {
+        let text = match fs::read(&path) {
+            // Docker treats an empty file like a missing one.
+            Ok(text) if text.trim_ascii().is_empty() => b"{}".to_vec(),
+            Ok(text) => text,
+            Err(error) if error.kind() == ErrorKind::NotFound => b"{}".to_vec(),
+            Err(error) => {
+                return Err(error).with_context(|| format!("cannot read {}", path.display()));
+            }
+        };
+        let config = serde_json::from_slice(&text);
+        let config = config.with_context(|| format!("{} is no valid JSON", path.display()))?;
+        Ok(Self { path, config })
+    }
+
+    /// The login at `registry`, if there is one.
+    pub fn get(&self, registry: &str) -> Result<Option<RegistryAuth>> {
+        if let Some(helper) = self.helper(registry) {
+            return get_from_helper(&helper, registry);
+        }
+        let Some(entry) = self.entry(registry) else { return Ok(None) };
+        let field = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
+        let mut auth = RegistryAuth {
+            registry: registry.to_owned(),
+            username: field("username"),
+            password: field("password"),
+            identity_token: field("identitytoken"),
+        };
+        if let Some(encoded) = entry["auth"].as_str().filter(|encoded| !encoded.is_empty()) {
+            let decoded =
+                STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+            let pair = decoded.as_deref().and_then(|decoded| decoded.split_once(':'));
+            let (user, password) = pair.with_context(|| {
+                format!("the login at {registry} in {} is damaged", self.path.display())
+            })?;
+            user.clone_into(&mut auth.username);
+            password.trim_end_matches('\0').clone_into(&mut auth.password);
+        }
+        let empty = auth.username.is_empty() && auth.identity_token.is_empty();
+        Ok((!empty).then_some(auth))
+    }
+
+    /// Stores a login, and returns where.
+    pub fn store(&mut self, auth: &RegistryAuth) -> Result<StorageLocation> {
+        if let Some(helper) = self.helper(&auth.registry) {
+            let payload = json!({
+                "ServerURL": server_key(&auth.registry), "Username": auth.username,
+                "Secret": auth.password,
+            });
+            run_helper(&helper, "store", &payload.to_string())?;
+            return Ok(StorageLocation::Helper(helper));
+        }
+        let encoded = STANDARD.encode(format!("{}:{}", auth.username, auth.password));
+        let auths = self.config.entry("auths").or_insert_with(|| json!({}));
+        let auths = auths.as_object_mut().context("\"auths\" is no object")?;
+        auths.insert(server_key(&auth.registry).to_owned(), json!({ "auth": encoded }));
+        self.write()?;
+        Ok(StorageLocation::File(self.path.clone()))
+    }
+
+    /// Removes a login; false if there was none.
+    pub fn remove(&mut self, registry: &str) -> Result<bool> {
+        let mut existed = false;
+        if let Some(helper) = self.helper(registry) {
+            existed = get_from_helper(&helper, registry)?.is_some();
+            if existed {
+                run_helper(&helper, "erase", server_key(registry))?;
+            }
+        }
+        if let Some(auths) = self.config.get_mut("auths").and_then(Value::as_object_mut) {
+            let before = auths.len();
+            auths.retain(|key, _| parse_host(key).ok().as_deref() != Some(registry));
+            if auths.len() < before {
+                existed = true;
+                self.write()?;
+            }
+        }
+        Ok(existed)
+    }
+
+    fn entry(&self, registry: &str) -> Option<&Value> {
+        let auths = self.config.get("auths")?.as_object()?;
+        let matches_host = |key: &String| parse_host(key).ok().as_deref() == Some(registry);
+        auths
+            .get(server_key(registry))
+            .or_else(|| auths.iter().find(|(key, _)| matches_host(key)).map(|e| e.1))
+    }
+
+    /// The helper for this registry, or for all.
+    fn helper(&self, registry: &str) -> Option<String> {
+        let helpers = self.config.get("credHelpers").and_then(Value::as_object);
+        let specific = helpers.and_then(|helpers| {
+            helpers.get(server_key(registry)).or_else(|| helpers.get(registry))
+        });
+        let helper = specific.or_else(|| self.config.get("credsStore"))?.as_str()?;
+        (!helper.is_empty()).then(|| helper.to_owned())
+    }
+
+    /// Replaces the file atomically. If it is a link, its target is replaced.
+    fn write(&self) -> Result<()> {
+        let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
+        let write = || -> Result<()> {
+            let dir = path.parent().context("it has no folder")?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            // The file is readable only by its owner from the beginning.
+            let mut file = tempfile::NamedTempFile::new_in(dir)?;
+            serde_json::to_writer_pretty(&mut file, &self.config)?;
+            file.write_all(b"\n")?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+            Ok(())
+        };
+        write().with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// How Docker names the registry in its file and to helpers.
+fn server_key(registry: &str) -> &str {
+    if registry == DOCKER_HUB { DOCKER_HUB_KEY } else { registry }
+}
+
+fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
+    let Some(response) = run_helper(helper, "get", server_key(registry))? else { return Ok(None) };
+    let response: Value = serde_json::from_str(&response)
+        .with_context(|| format!("docker-credential-{helper} answers no valid JSON"))?;
+    let field = |name: &str| response[name].as_str().unwrap_or_default().to_owned();
+    let (username, secret) = (field("Username"), field("Secret"));
+    let registry = registry.to_owned();
+    Ok(Some(match username.as_str() {
+        TOKEN_USER => RegistryAuth { registry, identity_token: secret, ..RegistryAuth::default() },
+        _ => RegistryAuth { registry, username, password: secret, ..RegistryAuth::default() },
+    }))
+}
+
+/// Runs a credential helper as Docker does: the verb as argument, the input on stdin. `None` if it has no login.
+fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>> {
+    let binary = format!("docker-credential-{helper}");
+    let run = || -> std::io::Result<std::process::Output> {
+        let mut child = Command::new(&binary)
+            .arg(action)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        if let Some(mut stdin) = child.stdin.take() {
+            // A helper that ends without reading reports its error by its exit code.
+            let _ = stdin.write_all(input.as_bytes());
+        }
+        child.wait_with_output()
+    };
+    let output = run().with_context(|| format!("cannot run {binary}"))?;
+    let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    if output.status.success() {
+        return Ok(Some(stdout));
+    }
+    if stdout == NOT_FOUND {
+        return Ok(None);
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let reason = if stdout.is_empty() { stderr.trim() } else { &stdout };
+    bail!("{binary} {action} failed: {}", reason.lines().next().unwrap_or("it says no reason"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn test_auth(registry: &str) -> RegistryAuth {
+        RegistryAuth {
+            registry: registry.into(),
+            username: "user".into(),
+            password: "pa:ss".into(),
+            ..RegistryAuth::default()
+        }
+    }
+
+    #[test]
+    fn stores_docker_format_and_preserves_other_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("new/config.json");
+        let mut credentials = Credentials::load(path.clone()).unwrap();
+        credentials.config.insert("detachKeys".into(), json!("ctrl-x"));
+        assert_eq!(
+            credentials.store(&test_auth("r.example:5000")).unwrap(),
+            StorageLocation::File(path.clone())
+        );
+        credentials.store(&test_auth(DOCKER_HUB)).unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+
+        let text = fs::read_to_string(&path).unwrap();
+        let file: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(file["detachKeys"], "ctrl-x");
+        assert_eq!(file["auths"]["r.example:5000"]["auth"], STANDARD.encode("user:pa:ss"));
+        assert!(file["auths"][DOCKER_HUB_KEY].is_object(), "{text}");
+
+        let mut reloaded = Credentials::load(path).unwrap();
+        assert_eq!(reloaded.get("r.example:5000").unwrap(), Some(test_auth("r.example:5000")));
+        assert_eq!(reloaded.get(DOCKER_HUB).unwrap(), Some(test_auth(DOCKER_HUB)));
+        assert_eq!(reloaded.get("r.example").unwrap(), None);
+        assert!(reloaded.remove(DOCKER_HUB).unwrap() && !reloaded.remove(DOCKER_HUB).unwrap());
+        assert_eq!(reloaded.get(DOCKER_HUB).unwrap(), None);
+    }
+
+    #[test]
+    fn finds_existing_credentials_by_host() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.json");
+        let encoded = STANDARD.encode("user:pa:ss");
+        let config = json!({"auths": {
+            "https://r.example/v2/": { "auth": encoded },
+            "t.example": { "identitytoken": "abc" },
+            "empty.example": {},
+        }});
+        fs::write(&path, config.to_string()).unwrap();
+        let credentials = Credentials::load(path.clone()).unwrap();
+        assert_eq!(credentials.get("r.example").unwrap(), Some(test_auth("r.example")));
+        assert_eq!(credentials.get("t.example").unwrap().unwrap().identity_token, "abc");
+        assert_eq!(credentials.get("empty.example").unwrap(), None);
+        fs::write(&path, "{").unwrap();
+        let error = Credentials::load(path).err().unwrap().to_string();
+        assert!(error.ends_with("config.json is no valid JSON"), "{error}");
+    }
+
+    #[test]
+    fn reports_missing_credential_helper() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.json");
+        fs::write(&path, r#"{"credHelpers": {"r.example": "no-such-helper"}}"#).unwrap();
+        let credentials = Credentials::load(path).unwrap();
+        let error = credentials.get("r.example").unwrap_err().to_string();
+        assert_eq!(error, "cannot run docker-credential-no-such-helper");
+        assert_eq!(credentials.get("other.example").unwrap(), None);
+    }
+}

@@ -1,0 +1,29 @@
+//! Docker's flags that are not built here. The parser accepts them, so that the error can name them.
+
+use anyhow::Result;
+use clap::Args;
+
+use crate::error::reject_unsupported;
+
+/// Flags of both commands.
+#[derive(Args, Debug, Default, PartialEq)]
+pub struct UnsupportedFlags {
+    #[arg(long, hide = true)]
+    isolation: Option<String>,
+    #[arg(long, hide = true)]
+    credential_spec: Option<String>,
+    #[arg(long, hide = true)]
+    memory_swap: Option<String>,
+    #[arg(long, hide = true)]
+    memory_swappiness: Option<String>,
+}
+
+impl UnsupportedFlags {
+    /// Fails with the first one that is given.
+    pub fn check(&self) -> Result<()> {
+        reject_unsupported("--isolation", self.isolation.is_some())?;
+        reject_unsupported("--credential-spec", self.credential_spec.is_some())?;
+        reject_unsupported("--memory-swap", self.memory_swap.is_some())?;
+        reject_unsupported("--memory-swappiness", self.memory_swappiness.is_some())
+    }
+}

@@ -1,0 +1,146 @@
+//! Says whose a line of a log is: the prefix with the names of its task and node.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use swarm_api::{
+    GetTaskRequest, ListNodesRequest, ListTasksRequest, LogContext, LogMessage, LogSelector, Task,
+};
+
+use super::ReadFlags;
+use crate::client::{Client, call};
+use crate::error::is_not_found;
+use crate::tasks::hostnames;
+
+/// Names of the tasks and nodes that lines come from.
+#[derive(Default)]
+pub struct NameCache {
+    tasks: BTreeMap<String, Task>,
+    nodes: BTreeMap<String, String>,
+    /// Characters of the longest name and slot, to align prefixes.
+    width: usize,
+}
+
+impl NameCache {
+    pub async fn load(client: &Client, selector: &LogSelector) -> Result<Self> {
+        let mut names = NameCache::default();
+        let request = ListTasksRequest {
+            service_ids: selector.service_ids.clone(),
+            ..ListTasksRequest::default()
+        };
+        if !selector.service_ids.is_empty() {
+            for task in call!(client, list_tasks, request)?.tasks {
+                names.insert(task);
+            }
+        }
+        let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+        names.nodes = hostnames(&nodes);
+        Ok(names)
+    }
+
+    fn insert(&mut self, task: Task) {
+        self.width = self.width.max(width(&task));
+        self.tasks.insert(task.id.clone(), task);
+    }
+
+    /// Looks up names for a line, which may come from a new task.
+    pub async fn ensure_task(&mut self, client: &Client, context: &LogContext) -> Result<()> {
+        let task = context.task_id.clone();
+        if self.tasks.contains_key(&task) {
+            return Ok(());
+        }
+        match call!(client, get_task, GetTaskRequest { task: task.clone() }) {
+            Ok(response) => self.insert(response.task.unwrap_or_default()),
+            // The task was removed, so its id is shown.
+            Err(error) if is_not_found(&error) => {
+                self.insert(Task { id: task, ..Task::default() });
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// `web.1.<id>@node    | `
+    pub fn prefix(&self, message: &LogMessage, flags: &ReadFlags) -> String {
+        let context = message.context.clone().unwrap_or_default();
+        let task = self.tasks.get(&context.task_id);
+        let id = if flags.no_trunc {
+            context.task_id.as_str()
+        } else {
+            swarm_api::id::short(&context.task_id)
+        };
+        let named = task.filter(|t| t.service_annotations.is_some());
+        let name = match named {
+            Some(_) if flags.no_resolve => id.to_owned(),
+            Some(task) => {
+                let service = task.service_name();
+                if flags.no_task_ids {
+                    format!("{service}.{}", task.slot)
+                } else {
+                    format!("{service}.{}.{id}", task.slot)
+                }
+            }
+            None => id.to_owned(),
+        };
+        let node = match self.nodes.get(&context.node_id) {
+            Some(host) if !flags.no_resolve => host.as_str(),
+            _ => swarm_api::id::short(&context.node_id),
+        };
+        let padding = " ".repeat(self.width.saturating_sub(task.map_or(0, width)));
+        format!("{name}@{node}{padding}    | ")
+    }
+}
+
+fn width(task: &Task) -> usize {
+    task.service_name().chars().count() + task.slot.to_string().len()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::Annotations;
+
+    use super::*;
+
+    fn names(tasks: &[(&str, u64)]) -> NameCache {
+        let mut names = NameCache::default();
+        for (service, slot) in tasks {
+            let annotations = Annotations { name: (*service).into(), ..Default::default() };
+            names.insert(Task {
+                id: format!("task{slot}xxxxxxxxxxxxxxxx"),
+                slot: *slot,
+                service_annotations: Some(annotations),
+                ..Task::default()
+            });
+        }
+        names.nodes.insert("n1".into(), "m1".into());
+        names
+    }
+
+    fn message(task: &str) -> LogMessage {
+        let context =
+            LogContext { task_id: task.into(), node_id: "n1".into(), ..LogContext::default() };
+        LogMessage { context: Some(context), ..LogMessage::default() }
+    }
+
+    #[test]
+    fn prefixes_show_task_and_node_aligned() {
+        let flags = ReadFlags::default();
+        let line = |names: &NameCache, task: &str| names.prefix(&message(task), &flags);
+        let web = names(&[("web", 1), ("web", 10)]);
+        assert_eq!(line(&web, "task1xxxxxxxxxxxxxxxx"), "web.1.task1xxxxxxx@m1     | ");
+        assert_eq!(line(&web, "task10xxxxxxxxxxxxxxxx"), "web.10.task10xxxxxx@m1    | ");
+        let shop = names(&[("web", 1), ("store", 2)]);
+        assert_eq!(line(&shop, "task1xxxxxxxxxxxxxxxx"), "web.1.task1xxxxxxx@m1      | ");
+        assert_eq!(line(&shop, "task2xxxxxxxxxxxxxxxx"), "store.2.task2xxxxxxx@m1    | ");
+    }
+
+    #[test]
+    fn honors_no_task_ids_and_no_resolve() {
+        let names = names(&[("web", 1), ("web", 10)]);
+        let short = ReadFlags { no_task_ids: true, ..ReadFlags::default() };
+        let task = "task10xxxxxxxxxxxxxxxx";
+        assert_eq!(names.prefix(&message(task), &short), "web.10@m1    | ");
+        let raw = ReadFlags { no_resolve: true, ..ReadFlags::default() };
+        assert_eq!(names.prefix(&message(task), &raw), "task10xxxxxx@n1    | ");
+    }
+}

@@ -1,0 +1,187 @@
+//! Removes versions of a stack's configs and secrets that cannot be used again. Each change of a file's data creates
+//! another version, and managers keep all of them in memory.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    ContainerSpec, ListServicesRequest, ListTasksRequest, RemoveConfigRequest, RemoveSecretRequest,
+    Service, Task,
+};
+use swarm_compose::Stack;
+
+use super::plan::ExistingObjects;
+use super::stack_name;
+use super::versions::DeclaredNames;
+use crate::client::{Client, call};
+use crate::error::{is_in_use, is_not_found};
+use crate::output;
+
+/// A version of a config or secret.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Version {
+    kind: Kind,
+    id: String,
+    name: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Config,
+    Secret,
+}
+
+/// The versions of earlier deployments. `stack` has the names of the files, not yet those of versions.
+pub fn versions(stack: &Stack, existing: &ExistingObjects) -> Vec<Version> {
+    let configs = stack.configs.iter().filter(|c| !c.external).map(|c| &c.name);
+    let secrets = stack.secrets.iter().filter(|s| !s.external).map(|s| &s.name);
+    let mut all = versions_of_kind(Kind::Config, &stack.name, configs, &existing.configs);
+    all.extend(versions_of_kind(Kind::Secret, &stack.name, secrets, &existing.secrets));
+    all
+}
+
+fn versions_of_kind<'a, T: Stored>(
+    kind: Kind,
+    stack: &str,
+    names: impl Iterator<Item = &'a String> + Clone,
+    objects: &[T],
+) -> Vec<Version> {
+    let named = DeclaredNames::new(names.clone());
+    let candidates = names.flat_map(|name| named.versions(objects, name).into_values());
+    let in_stack = candidates.filter(|object| stack_name(*object) == Some(stack));
+    in_stack.map(|o| Version { kind, id: o.id().to_owned(), name: o.name().to_owned() }).collect()
+}
+
+/// Removes `versions` that are not part of `stack` now, and that no service uses, could be rolled back to, or has a task
+/// with. Failures are only reported, because the next deployment tries again.
+pub async fn remove(client: &Client, stack: &Stack, mut versions: Vec<Version>) {
+    versions.retain(|version| match version.kind {
+        Kind::Config => stack.configs.iter().all(|config| config.name != version.name),
+        Kind::Secret => stack.secrets.iter().all(|secret| secret.name != version.name),
+    });
+    if versions.is_empty() {
+        return;
+    }
+    if let Err(error) = remove_unused(client, stack, versions).await {
+        output::diagnostic(format_args!("old versions of configs and secrets stay: {error:#}"));
+    }
+}
+
+async fn remove_unused(
+    client: &Client,
+    stack: &Stack,
+    mut versions: Vec<Version>,
+) -> anyhow::Result<()> {
+    let services = call!(client, list_services, ListServicesRequest::default())?.services;
+    retain_unused(&mut versions, services.iter().flat_map(service_references));
+    let in_stack = services.iter().filter(|service| stack_name(*service) == Some(&stack.name));
+    let service_ids: Vec<String> = in_stack.map(|service| service.id.clone()).collect();
+    // Without service ids the request would return the tasks of all services.
+    if !versions.is_empty() && !service_ids.is_empty() {
+        let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
+        let tasks = call!(client, list_tasks, request)?.tasks;
+        retain_unused(&mut versions, tasks.iter().flat_map(task_references));
+    }
+    for Version { kind, id, name } in versions {
+        let result = match kind {
+            Kind::Config => {
+                call!(client, remove_config, RemoveConfigRequest { config: id }).map(drop)
+            }
+            Kind::Secret => {
+                call!(client, remove_secret, RemoveSecretRequest { secret: id }).map(drop)
+            }
+        };
+        match result {
+            Ok(()) => {
+                let kind = if kind == Kind::Config { "config" } else { "secret" };
+                output::diagnostic(format_args!(
+                    "Removed {kind} {name}: no service uses it any more"
+                ));
+            }
+            // It was removed, or is used again.
+            Err(error) if is_not_found(&error) || is_in_use(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn retain_unused<'a>(versions: &mut Vec<Version>, used: impl Iterator<Item = &'a str>) {
+    let used: BTreeSet<&str> = used.collect();
+    versions.retain(|version| !used.contains(version.id.as_str()));
+}
+
+/// Ids of secrets and configs that a service uses in its present spec, or in one that it can be rolled back to.
+fn service_references(service: &Service) -> impl Iterator<Item = &str> {
+    let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
+    let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
+    specs.filter_map(|spec| spec.task.as_ref()?.container.as_ref()).flat_map(container_references)
+}
+
+/// Ids of secrets and configs that an unfinished task uses.
+fn task_references(task: &Task) -> impl Iterator<Item = &str> {
+    let spec = task.spec.as_ref().filter(|_| !task.is_terminal());
+    spec.and_then(|spec| spec.container.as_ref()).into_iter().flat_map(container_references)
+}
+
+fn container_references(container: &ContainerSpec) -> impl Iterator<Item = &str> {
+    let configs = container.configs.iter().map(|reference| reference.config_id.as_str());
+    configs.chain(container.secrets.iter().map(|reference| reference.secret_id.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{
+        ConfigReference, Revision, SecretReference, ServiceSpec, TaskSpec, TaskState, TaskStatus,
+    };
+
+    use super::*;
+
+    /// With one config and one secret.
+    fn template(config: &str, secret: &str) -> TaskSpec {
+        let config = ConfigReference { config_id: config.into(), ..ConfigReference::default() };
+        let secret = SecretReference { secret_id: secret.into(), ..SecretReference::default() };
+        let container = ContainerSpec {
+            configs: vec![config],
+            secrets: vec![secret],
+            ..ContainerSpec::default()
+        };
+        TaskSpec { container: Some(container), ..TaskSpec::default() }
+    }
+
+    fn unused_ids<'a>(used: impl Iterator<Item = &'a str>) -> Vec<String> {
+        let version = |id: usize| Version {
+            kind: if id.is_multiple_of(2) { Kind::Secret } else { Kind::Config },
+            id: id.to_string(),
+            name: String::new(),
+        };
+        let mut versions = (1..=8).map(version).collect();
+        retain_unused(&mut versions, used);
+        versions.into_iter().map(|version| version.id).collect()
+    }
+
+    #[test]
+    fn keeps_versions_needed_for_rollback() {
+        let spec = |config, secret| {
+            Some(ServiceSpec { task: Some(template(config, secret)), ..ServiceSpec::default() })
+        };
+        let service = Service {
+            spec: spec("7", "8"),
+            previous_spec: spec("5", "8"),
+            history: vec![Revision { spec: spec("3", "4"), ..Revision::default() }],
+            ..Service::default()
+        };
+        assert_eq!(unused_ids(service_references(&service)), ["1", "2", "6"]);
+    }
+
+    #[test]
+    fn keeps_versions_until_task_terminates() {
+        let task = |state: TaskState| Task {
+            spec: Some(template("1", "2").into()),
+            status: Some(TaskStatus { state: state.into(), ..TaskStatus::default() }),
+            ..Task::default()
+        };
+        assert_eq!(unused_ids(task_references(&task(TaskState::Running))).len(), 6);
+        assert_eq!(unused_ids(task_references(&task(TaskState::Shutdown))).len(), 8);
+    }
+}

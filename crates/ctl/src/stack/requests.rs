@@ -1,0 +1,162 @@
+//! The requests of a deployment. The managers first try all of them on a copy of the cluster, in the same order, so that a
+//! stack is refused as a whole before anything is changed.
+
+use std::collections::BTreeSet;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    Config, ConfigSpec, CreateConfigRequest, CreateNetworkRequest, CreateSecretRequest,
+    CreateServiceRequest, RemoveServiceRequest, Secret, SecretSpec, Service, ServiceSpec,
+    UpdateConfigRequest, UpdateSecretRequest, UpdateServiceRequest,
+};
+use swarm_compose::{StackConfig, StackNetwork, StackSecret};
+
+use super::plan::{self, ExistingObjects, Plan};
+use crate::dry_run::{self, Change};
+
+/// Bytes of secrets and configs in one dry run. Managers read requests of up to 8 MiB, which also contain labels.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+/// Placeholder for the data of a secret or config where only its name matters.
+const PLACEHOLDER_DATA: &[u8] = b"-";
+
+pub fn remove_service(service: &Service) -> RemoveServiceRequest {
+    RemoveServiceRequest { service: service.id.clone() }
+}
+
+pub fn create_network(new: &StackNetwork) -> CreateNetworkRequest {
+    CreateNetworkRequest { spec: Some(new.spec.clone()) }
+}
+
+pub fn create_secret(new: &StackSecret) -> CreateSecretRequest {
+    CreateSecretRequest { spec: Some(new.spec.clone()) }
+}
+
+/// The request that sets the labels. It contains the data, which the manager compares with its own.
+pub fn update_secret(secret: &StackSecret, existing: &Secret) -> UpdateSecretRequest {
+    UpdateSecretRequest {
+        secret_id: existing.id.clone(),
+        version: existing.meta().and_then(|m| m.version),
+        spec: Some(secret.spec.clone()),
+    }
+}
+
+pub fn create_config(new: &StackConfig) -> CreateConfigRequest {
+    CreateConfigRequest { spec: Some(new.spec.clone()) }
+}
+
+pub fn update_config(config: &StackConfig, existing: &Config) -> UpdateConfigRequest {
+    UpdateConfigRequest {
+        config_id: existing.id.clone(),
+        version: existing.meta().and_then(|m| m.version),
+        spec: Some(config.spec.clone()),
+    }
+}
+
+pub fn create_service(spec: ServiceSpec) -> CreateServiceRequest {
+    CreateServiceRequest { spec: Some(spec), registry_auth: None }
+}
+
+/// The request that updates a service, even if it was changed in the meantime, because the files decide.
+pub fn update_service(stored: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
+    UpdateServiceRequest {
+        service_id: stored.id.clone(),
+        spec: Some(spec),
+        ..UpdateServiceRequest::default()
+    }
+}
+
+/// The new secrets and configs, in parts that fit into one request each.
+pub fn data_batches(plan: &Plan<'_>) -> Vec<Change> {
+    let secrets =
+        plan.secrets.iter().map(|s| (s.spec.data.len(), Change::CreateSecret(create_secret(s))));
+    let configs =
+        plan.configs.iter().map(|c| (c.spec.data.len(), Change::CreateConfig(create_config(c))));
+    let mut batches: Vec<(usize, Vec<Change>)> = Vec::new();
+    for (size, change) in secrets.chain(configs) {
+        match batches.last_mut() {
+            Some((batch_size, batch)) if *batch_size + size <= MAX_BATCH_BYTES => {
+                *batch_size += size;
+                batch.push(change);
+            }
+            _ => batches.push((size, vec![change])),
+        }
+    }
+    batches.into_iter().map(|(_, batch)| dry_run::batch(batch)).collect()
+}
+
+/// All changes except those of `unchanged` services. Data of secrets and configs is left out, because it may not fit into
+/// one request: new ones are tried by themselves, and existing ones have the same data.
+pub fn full_batch(
+    plan: &Plan<'_>,
+    specs: &[ServiceSpec],
+    existing: &ExistingObjects,
+    unchanged: &BTreeSet<String>,
+) -> Change {
+    let services = specs.iter().cloned().filter_map(|mut spec| {
+        match plan::merge_existing(&mut spec, existing) {
+            Some(stored) if unchanged.contains(&stored.id) => None,
+            Some(stored) => Some(Change::UpdateService(update_service(stored, spec))),
+            None => Some(Change::CreateService(create_service(spec))),
+        }
+    });
+    let removals = plan.prune.iter().map(|s| Change::RemoveService(remove_service(s)));
+    let secret_updates = plan.existing_secrets.iter().map(|(s, k)| (secret_with_data(s, b""), k));
+    let config_updates = plan.existing_configs.iter().map(|(c, k)| (config_with_data(c, b""), k));
+    let secrets = plan.secrets.iter().map(|s| secret_with_data(s, PLACEHOLDER_DATA));
+    let configs = plan.configs.iter().map(|c| config_with_data(c, PLACEHOLDER_DATA));
+    let changes = removals
+        .chain(
+            secret_updates
+                .map(|(secret, stored)| Change::UpdateSecret(update_secret(&secret, stored))),
+        )
+        .chain(plan.networks.iter().map(|n| Change::CreateNetwork(create_network(n))))
+        .chain(secrets.map(|s| Change::CreateSecret(create_secret(&s))))
+        .chain(configs.map(|c| Change::CreateConfig(create_config(&c))))
+        .chain(config_updates.map(|(c, stored)| Change::UpdateConfig(update_config(&c, stored))));
+    dry_run::batch(changes.chain(services))
+}
+
+fn secret_with_data(secret: &StackSecret, data: &[u8]) -> StackSecret {
+    let spec = SecretSpec { data: data.to_vec(), ..secret.spec.clone() };
+    let (key, name) = (secret.key.clone(), secret.name.clone());
+    StackSecret { key, name, external: secret.external, spec }
+}
+
+fn config_with_data(config: &StackConfig, data: &[u8]) -> StackConfig {
+    let spec = ConfigSpec { data: data.to_vec(), ..config.spec.clone() };
+    let (key, name) = (config.key.clone(), config.name.clone());
+    StackConfig { key, name, external: config.external, spec }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config_with_size(bytes: usize) -> StackConfig {
+        let spec = ConfigSpec { data: vec![b'x'; bytes], ..ConfigSpec::default() };
+        StackConfig { key: "c".into(), name: "s_c".into(), external: false, spec }
+    }
+
+    /// Bytes of contents in a request.
+    fn size(change: &Change) -> usize {
+        match change {
+            Change::Batch(all) => all.changes.iter().flat_map(|part| &part.change).map(size).sum(),
+            Change::CreateConfig(CreateConfigRequest { spec: Some(spec), .. }) => spec.data.len(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn batches_fit_request_size_limit() {
+        let configs: Vec<_> = [900 << 10; 20].map(config_with_size).into();
+        let plan = Plan { configs: configs.iter().collect(), ..Plan::default() };
+        let sizes: Vec<usize> = data_batches(&plan).iter().map(size).collect();
+        assert_eq!(sizes.iter().sum::<usize>(), 20 * (900 << 10), "all contents are tried");
+        assert!(sizes.iter().all(|bytes| *bytes <= MAX_BATCH_BYTES), "{sizes:?}");
+        assert_eq!(
+            size(&full_batch(&plan, &[], &ExistingObjects::default(), &BTreeSet::new())),
+            20 * PLACEHOLDER_DATA.len()
+        );
+        assert!(data_batches(&Plan::default()).is_empty());
+    }
+}

@@ -1,0 +1,59 @@
+//! One pane as the user has arranged it: the order of its rows, which of them are shown, and which one is chosen.
+
+use crossterm::event::KeyCode;
+
+use crate::top::table::{Column, Row};
+
+/// Rows that a key for pages passes over: about half a small terminal.
+const PAGE_ROWS: usize = 10;
+
+#[derive(Debug, Default)]
+pub struct PaneState {
+    /// Rows are shown that have this text in a cell, in whatever case.
+    pub filter: String,
+    /// Place of the column by which they are ordered.
+    pub column: usize,
+    /// Whether they are in the other order than the column's usual one.
+    pub is_reversed: bool,
+    /// Id of the chosen row, and where it was.
+    selected_id: String,
+    last_index: usize,
+}
+
+impl PaneState {
+    pub fn filter_and_sort(&self, mut rows: Vec<Row>, columns: &[Column]) -> Vec<Row> {
+        let filter = self.filter.to_lowercase();
+        let matches =
+            |row: &Row| row.cells.iter().any(|cell| cell.text.to_lowercase().contains(&filter));
+        rows.retain(|row| filter.is_empty() || matches(row));
+        let descends = columns.get(self.column).is_some_and(|column| column.is_descending);
+        rows.sort_by(|a, b| {
+            let order = a.cells[self.column].compare(&b.cells[self.column]);
+            if descends == self.is_reversed { order } else { order.reverse() }
+        });
+        rows
+    }
+
+    /// Place of the chosen row: where it is now, or where it was.
+    pub fn selected_index(&self, rows: &[Row]) -> usize {
+        let position = rows.iter().position(|row| row.id == self.selected_id);
+        position.unwrap_or(self.last_index).min(rows.len().saturating_sub(1))
+    }
+
+    /// Chooses another row, if the key is for that.
+    pub fn move_selection(&mut self, key: KeyCode, rows: &[Row]) -> bool {
+        let (current, last) = (self.selected_index(rows), rows.len().saturating_sub(1));
+        let next = match key {
+            KeyCode::Up | KeyCode::Char('k') => current.saturating_sub(1),
+            KeyCode::Down | KeyCode::Char('j') => current + 1,
+            KeyCode::PageUp => current.saturating_sub(PAGE_ROWS),
+            KeyCode::PageDown => current + PAGE_ROWS,
+            KeyCode::Home | KeyCode::Char('g') => 0,
+            KeyCode::End | KeyCode::Char('G') => last,
+            _ => return false,
+        };
+        self.last_index = next.min(last);
+        self.selected_id = rows.get(self.last_index).map(|row| row.id.clone()).unwrap_or_default();
+        true
+    }
+}

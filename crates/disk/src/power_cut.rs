@@ -1,0 +1,120 @@
+//! Power cuts for tests: records what a disk may hold at each moment of a write.
+//!
+//! [`replace`](crate::replace) and [`rename`](crate::rename) report their steps here. While a test records a folder, each step
+//! copies the folder as a power cut at that moment could leave it: files that are not synced yet are empty or cut off. Only the
+//! feature `power-cuts` compiles this.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+/// The recordings of all tests that run in this process.
+static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
+
+struct Recording {
+    dir: PathBuf,
+    output_dir: PathBuf,
+    states: Vec<PathBuf>,
+    error: Option<io::Error>,
+}
+
+/// A recording of the writes to one folder.
+#[must_use]
+pub struct PowerCutRecorder {
+    dir: PathBuf,
+}
+
+impl PowerCutRecorder {
+    /// From now on, each step of a write below `folder` makes a copy of `folder` in `copies`.
+    pub fn record(dir: &Path, output_dir: &Path) -> Self {
+        let (dir, output_dir) = (dir.to_owned(), output_dir.to_owned());
+        let recording = Recording { dir: dir.clone(), output_dir, states: Vec::new(), error: None };
+        RECORDINGS.lock().push(recording);
+        Self { dir }
+    }
+
+    /// Ends the recording. Returns the paths of the copies in the order of the steps.
+    pub fn finish(self) -> io::Result<Vec<PathBuf>> {
+        let mut recordings = RECORDINGS.lock();
+        let index = recordings.iter().position(|recording| recording.dir == self.dir);
+        let Some(index) = index else { return Ok(Vec::new()) };
+        let recording = recordings.swap_remove(index);
+        recording.error.map_or(Ok(recording.states), Err)
+    }
+}
+
+/// Reports a step of a write to `path`. A power cut would lose the content of `unsynced`.
+pub(crate) fn record_step(path: &Path, unsynced: Option<&Path>) {
+    let mut recordings = RECORDINGS.lock();
+    for recording in recordings.iter_mut().filter(|recording| path.starts_with(&recording.dir)) {
+        if let Err(error) = recording.copy_step(unsynced) {
+            recording.error = Some(error);
+        }
+    }
+}
+
+impl Recording {
+    fn copy_step(&mut self, unsynced: Option<&Path>) -> io::Result<()> {
+        let Some(unsynced) = unsynced else { return self.copy().map(drop) };
+        let length = unsynced.metadata()?.len();
+        for truncated_len in [0, length / 2] {
+            let copy = self.copy()?;
+            let name = unsynced.strip_prefix(&self.dir).map_err(io::Error::other)?;
+            File::options().write(true).open(copy.join(name))?.set_len(truncated_len)?;
+        }
+        Ok(())
+    }
+
+    fn copy(&mut self) -> io::Result<PathBuf> {
+        let copy = self.output_dir.join(self.states.len().to_string());
+        copy_dir(&self.dir, &copy)?;
+        self.states.push(copy.clone());
+        Ok(copy)
+    }
+}
+
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let copied = if kind.is_dir() {
+            copy_dir(&from, &to)
+        } else if kind.is_file() {
+            fs::copy(&from, &to).map(drop)
+        } else {
+            Ok(())
+        };
+        match copied {
+            // Another thread has removed it meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{rename, write_atomic};
+
+    #[test]
+    fn power_cut_leaves_old_or_new_content() {
+        let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = dir.path().join("record");
+        write_atomic(&path, 0o600, b"old").unwrap();
+        let recorder = PowerCutRecorder::record(dir.path(), copies.path());
+        write_atomic(&path, 0o600, b"new").unwrap();
+        rename(&path, &dir.path().join("renamed")).unwrap();
+        let content = |copy: &PathBuf| {
+            let read = |name: &str| fs::read_to_string(copy.join(name));
+            read("record").or_else(|_| read("renamed")).unwrap()
+        };
+        let contents: Vec<String> = recorder.finish().unwrap().iter().map(content).collect();
+        assert_eq!(contents, ["old", "old", "old", "new", "new"]);
+    }
+}

@@ -1,0 +1,142 @@
+//! A file that reserves room on the disk. Writes that must succeed on a full disk shorten it step by step. It gets its full
+//! length again once the disk has room.
+//!
+//! The file's length is its only state, so all processes of the node can use it.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
+
+use crate::{DiskSpace, Level, MIB, is_full};
+
+/// Name of the file.
+pub const FILE: &str = "reserve";
+
+/// The reserve takes this fraction of the disk (one divided by the number), but at most [`MOST`].
+const SIZE_DIVISOR: u64 = 64;
+/// Enough for thousands of records and keys.
+const MAX_SIZE: u64 = 32 * MIB;
+/// The number of steps in which the reserve is used up.
+const RELEASE_STEPS: u64 = 8;
+
+/// Restores the reserve in `folder` if the disk has enough room.
+pub fn refill(dir: &Path) -> io::Result<()> {
+    let space = DiskSpace::measure(dir)?;
+    let target = (space.total / SIZE_DIVISOR).min(MAX_SIZE);
+    let path = dir.join(FILE);
+    // A copied file may be sparse: then it has the length but no room.
+    let allocated = path.metadata().map_or(0, |file| file.len().min(file.blocks() * 512));
+    if allocated >= target
+        || space.level() >= Level::Critical
+        || space.free < 4 * (target - allocated)
+    {
+        return Ok(());
+    }
+    let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
+    let result = match fallocate(&file, FallocateFlags::empty(), allocated, target - allocated) {
+        // Some file systems cannot reserve room, but written zeros take room as well.
+        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, target - allocated),
+        result => result.map_err(io::Error::from),
+    };
+    // A failed attempt may have changed the length without reserving room.
+    result.inspect_err(|_| drop(file.set_len(allocated)))
+}
+
+fn write_zeros(file: &mut File, mut bytes: u64) -> io::Result<()> {
+    let zeros = vec![0; MIB as usize];
+    while bytes > 0 {
+        let len = bytes.min(MIB);
+        file.write_all(&zeros[..len as usize])?;
+        bytes -= len;
+    }
+    file.sync_all()
+}
+
+/// Calls `write`, which creates or replaces a file near `path`. If the disk is full, it shortens the reserve and tries again
+/// until the reserve is used up.
+pub fn with_reserve<T>(path: &Path, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match write() {
+            Err(error) if is_full(&error) => match find_reserve(path) {
+                Some(reserve) if release_step(&reserve).unwrap_or(false) => {}
+                _ => return Err(error),
+            },
+            result => return result,
+        }
+    }
+}
+
+/// The number of bytes that can be written near `path` with the help of the reserve.
+pub fn writable_bytes(path: &Path) -> io::Result<u64> {
+    let reserve = find_reserve(path).and_then(|reserve| reserve.metadata().ok());
+    Ok(DiskSpace::measure(path)?.free.saturating_add(reserve.map_or(0, |file| file.len())))
+}
+
+/// Finds the nearest reserve in the folders above `path` on the same disk.
+fn find_reserve(path: &Path) -> Option<PathBuf> {
+    // A relative path may have no existing folder above it but the current one.
+    let existing =
+        path.ancestors().chain([Path::new(".")]).find_map(|path| path.canonicalize().ok())?;
+    let reserves = existing.ancestors().map(|dir| dir.join(FILE));
+    let existing = existing.metadata().ok()?;
+    let mut reserves = reserves.filter_map(|path| Some((path.metadata().ok()?, path)));
+    let nearest = reserves.find(|(file, _)| file.is_file() && file.dev() == existing.dev());
+    nearest.map(|(_, path)| path)
+}
+
+/// Shortens the reserve by one step. Returns whether there was anything left.
+fn release_step(reserve: &Path) -> io::Result<bool> {
+    let file = OpenOptions::new().write(true).open(reserve)?;
+    let length = file.metadata()?.len();
+    let step =
+        ((DiskSpace::measure(reserve)?.total / SIZE_DIVISOR).min(MAX_SIZE) / RELEASE_STEPS).max(1);
+    file.set_len(length.saturating_sub(step))?;
+    Ok(length > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn write_on_full_disk_releases_reserved_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let (reserve, subdir) = (dir.path().join(FILE), dir.path().join("a/b"));
+        refill(dir.path()).unwrap();
+        let full = reserve.metadata().unwrap();
+        assert!(full.len() > 0 && full.blocks() * 512 >= full.len(), "it is really allocated");
+        fs::create_dir_all(&subdir).unwrap();
+        let mut failures = 2;
+        let write = || match failures {
+            0 => Ok("done"),
+            _ => {
+                failures -= 1;
+                Err(io::Error::from(io::ErrorKind::StorageFull))
+            }
+        };
+        assert_eq!(with_reserve(&subdir.join("new"), write).unwrap(), "done");
+        let remaining = reserve.metadata().unwrap().len();
+        assert_eq!(remaining, full.len() - 2 * (full.len() / RELEASE_STEPS));
+        refill(dir.path()).unwrap();
+        assert_eq!(reserve.metadata().unwrap().len(), full.len());
+    }
+
+    #[test]
+    fn only_disk_full_errors_consume_reserve() {
+        let dir = tempfile::tempdir().unwrap();
+        let full = || Err::<(), _>(io::Error::from(io::ErrorKind::StorageFull));
+        assert!(is_full(&with_reserve(dir.path(), full).unwrap_err()));
+        refill(dir.path()).unwrap();
+        let before = dir.path().join(FILE).metadata().unwrap().len();
+        let denied = || Err::<(), _>(io::Error::from(io::ErrorKind::PermissionDenied));
+        with_reserve(dir.path(), denied).unwrap_err();
+        assert_eq!(dir.path().join(FILE).metadata().unwrap().len(), before);
+        with_reserve(dir.path(), full).unwrap_err();
+        assert_eq!(dir.path().join(FILE).metadata().unwrap().len(), 0, "all of it was tried");
+    }
+}

@@ -1,0 +1,37 @@
+//! `swarmd-dns`: the process that resolves names for the containers of a node. `swarmd` starts it.
+#![forbid(unsafe_code)]
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use tracing_subscriber::EnvFilter;
+
+const USAGE: &str = "usage: swarmd-dns LOG_LEVEL text|json SOCKET (started by swarmd)";
+
+fn main() -> ExitCode {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [level, format @ ("text" | "json"), socket] =
+        args.iter().map(String::as_str).collect::<Vec<_>>()[..]
+    else {
+        eprintln!("{USAGE}");
+        return ExitCode::from(64);
+    };
+    let log = tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::new(level))
+        .with_writer(std::io::stderr)
+        // Otherwise a line that cannot be written to a full disk would cause a panic.
+        .log_internal_errors(false);
+    match format {
+        "json" => log.json().init(),
+        _ => log.with_ansi(false).init(),
+    }
+    // This fails only if the process leads a session already.
+    let _ = nix::unistd::setsid();
+    match swarm_dns::process::run(Path::new(socket)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!(%error, "swarmd-dns has failed");
+            ExitCode::FAILURE
+        }
+    }
+}

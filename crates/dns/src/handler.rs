@@ -1,0 +1,243 @@
+//! Decodes a query and encodes the reply, if the zones can answer it. Pure: randomness is passed in.
+
+mod fast_path;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::{A, AAAA, PTR, SRV};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable, BinEncodable, BinEncoder};
+use rand::seq::SliceRandom;
+use rand::{Rng, RngExt};
+
+use crate::lookup::{LookupResult, SrvTarget, lookup};
+use crate::message::{HEADER_BYTES, RESPONSE_BIT, TRUNCATED_BIT};
+use crate::zone::Zone;
+
+/// How long clients may cache an answer, in seconds. It is short, so that they soon find a task that has moved.
+pub const TTL_SECONDS: u32 = 5;
+
+/// Size of the largest UDP reply, even if the client accepts larger ones. It fits one packet of any network, so no reply is
+/// fragmented.
+const MAX_UDP_PAYLOAD: u16 = 1232;
+
+/// The transport of a query, which limits the size of the reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    /// Replies are truncated to the size in the client's EDNS option, or to 512 bytes without that.
+    Udp,
+    /// Replies have up to 65,535 bytes.
+    Tcp,
+}
+
+/// What to do with a query.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Send this reply.
+    Reply(Vec<u8>),
+    /// Forward the query to upstream servers.
+    Forward,
+    /// Ignore the message: it is no query. Answering a response could cause a loop.
+    Drop,
+}
+
+/// Answers a query from the zones, if they have the name.
+///
+/// `ndots` is the container's resolver option. If it is more than zero, unknown names of a single label do not exist, instead
+/// of being forwarded: the client then tries its search domains.
+pub fn handle_query(
+    query: &[u8],
+    transport: Transport,
+    zones: &[Arc<Zone>],
+    ndots: u8,
+    rng: &mut impl Rng,
+) -> Decision {
+    if let Some(reply) = fast_path::reply(query, zones, rng) {
+        return Decision::Reply(reply);
+    }
+    handle_query_slow(query, transport, zones, ndots, rng)
+}
+
+/// Answers any query.
+fn handle_query_slow(
+    query: &[u8],
+    transport: Transport,
+    zones: &[Arc<Zone>],
+    ndots: u8,
+    rng: &mut impl Rng,
+) -> Decision {
+    let request = match Message::from_bytes(query) {
+        Ok(request) if request.metadata.message_type == MessageType::Query => request,
+        Ok(_) => return Decision::Drop,
+        Err(_) => {
+            return error_response(query, ResponseCode::FormErr)
+                .map_or(Decision::Drop, Decision::Reply);
+        }
+    };
+    let Some(resolved) = resolve(&request, zones, ndots, rng) else { return Decision::Forward };
+    let limit = match transport {
+        Transport::Udp => request.max_payload().min(MAX_UDP_PAYLOAD),
+        Transport::Tcp => u16::MAX,
+    };
+    encode(&request, resolved, limit).map_or(Decision::Drop, Decision::Reply)
+}
+
+/// A reply with only an error code (`SERVFAIL`, `REFUSED`, `FORMERR`). None if the query has no complete header.
+pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
+    if let Ok(request) = Message::from_bytes(query) {
+        return encode(&request, code.into(), u16::MAX);
+    }
+    let header = query.get(..HEADER_BYTES)?;
+    if header[2] & RESPONSE_BIT != 0 {
+        return None;
+    }
+    let mut reply =
+        Message::error_msg(u16::from_be_bytes([header[0], header[1]]), OpCode::Query, code);
+    reply.metadata.recursion_available = true;
+    reply.to_vec().ok()
+}
+
+/// Replaces a reply that is too large for the client by a truncated one without records. The client then repeats its query by
+/// TCP.
+pub(crate) fn truncate(reply: Vec<u8>, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    let limit = match Message::from_bytes(query) {
+        Ok(request) if transport == Transport::Udp => usize::from(request.max_payload()),
+        _ => usize::from(u16::MAX),
+    };
+    if reply.len() <= limit {
+        return Some(reply);
+    }
+    let mut truncated = error_response(query, ResponseCode::NoError)?;
+    truncated[2] |= TRUNCATED_BIT;
+    Some(truncated)
+}
+
+/// The contents of a reply, besides the question.
+struct Resolved {
+    code: ResponseCode,
+    answers: Vec<Record>,
+    additionals: Vec<Record>,
+}
+
+impl From<ResponseCode> for Resolved {
+    fn from(code: ResponseCode) -> Self {
+        Self { code, answers: Vec::new(), additionals: Vec::new() }
+    }
+}
+
+impl From<Vec<Record>> for Resolved {
+    fn from(answers: Vec<Record>) -> Self {
+        Self { code: ResponseCode::NoError, answers, additionals: Vec::new() }
+    }
+}
+
+fn resolve(
+    request: &Message,
+    zones: &[Arc<Zone>],
+    ndots: u8,
+    rng: &mut impl Rng,
+) -> Option<Resolved> {
+    if request.metadata.op_code != OpCode::Query {
+        return Some(ResponseCode::NotImp.into());
+    }
+    let [question] = request.queries.as_slice() else {
+        return Some(ResponseCode::FormErr.into());
+    };
+    if question.query_class() != DNSClass::IN {
+        return None;
+    }
+    let name = question.name().to_ascii();
+    Some(match lookup(zones, &name, question.query_type()) {
+        LookupResult::Unknown if ndots > 0 && is_single_label_address(question) => {
+            ResponseCode::NXDomain.into()
+        }
+        LookupResult::Unknown => return None,
+        LookupResult::NxDomain => ResponseCode::NXDomain.into(),
+        LookupResult::NoData => ResponseCode::NoError.into(),
+        LookupResult::Ptr(target) => ptr_records(question, &target).into(),
+        LookupResult::Srv(targets) => srv_records(question, targets, rng),
+        LookupResult::Addresses(mut list) => {
+            shuffle(&mut list, rng);
+            let records = list.into_iter().map(|a| address_record(question.name(), a));
+            records.collect::<Vec<_>>().into()
+        }
+    })
+}
+
+fn is_single_label_address(question: &Query) -> bool {
+    question.name().num_labels() == 1
+        && matches!(question.query_type(), RecordType::A | RecordType::AAAA)
+}
+
+/// Most clients use the first address. A random order distributes them over the tasks.
+fn shuffle<T>(list: &mut [T], rng: &mut impl Rng) {
+    match list {
+        [] | [_] => {}
+        [a, b] => {
+            if rng.random() {
+                std::mem::swap(a, b);
+            }
+        }
+        _ => list.shuffle(rng),
+    }
+}
+
+fn address_record(name: &Name, address_record: IpAddr) -> Record {
+    let data = match address_record {
+        IpAddr::V4(v4) => RData::A(A(v4)),
+        IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
+    };
+    Record::from_rdata(name.clone(), TTL_SECONDS, data)
+}
+
+/// None if the name of a task or network is no valid domain name.
+fn parse_fqdn(text: &str) -> Option<Name> {
+    let mut name = Name::from_ascii(text).ok()?;
+    name.set_fqdn(true);
+    Some(name)
+}
+
+fn ptr_records(question: &Query, target: &str) -> Vec<Record> {
+    let target = parse_fqdn(target).map(|name| RData::PTR(PTR(name)));
+    let record = |data| Record::from_rdata(question.name().clone(), TTL_SECONDS, data);
+    target.map(record).into_iter().collect()
+}
+
+/// SRV records with the same priority and weight. The addresses of their targets are additional records, which saves clients
+/// another query.
+fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng) -> Resolved {
+    shuffle(&mut targets, rng);
+    let mut resolved = Resolved::from(ResponseCode::NoError);
+    for target in targets {
+        let Some(host) = parse_fqdn(&target.host) else { continue };
+        resolved.additionals.extend(target.addresses.iter().map(|a| address_record(&host, *a)));
+        let data = RData::SRV(SRV::new(0, 0, target.port, host));
+        resolved.answers.push(Record::from_rdata(question.name().clone(), TTL_SECONDS, data));
+    }
+    resolved
+}
+
+fn encode(request: &Message, resolved: Resolved, limit: u16) -> Option<Vec<u8>> {
+    let mut reply = Message::response(request.metadata.id, request.metadata.op_code);
+    reply.metadata = Metadata::response_from_request(&request.metadata);
+    reply.metadata.recursion_available = true;
+    reply.metadata.response_code = resolved.code;
+    reply.queries = request.queries.clone();
+    reply.answers = resolved.answers;
+    reply.additionals = resolved.additionals;
+    if request.edns.is_some() {
+        let mut edns = Edns::new();
+        edns.set_max_payload(MAX_UDP_PAYLOAD);
+        reply.edns = Some(edns);
+    }
+    let mut bytes = Vec::with_capacity(128);
+    let mut encoder = BinEncoder::new(&mut bytes);
+    encoder.set_max_size(limit);
+    reply.emit(&mut encoder).ok()?;
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests;

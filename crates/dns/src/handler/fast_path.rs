@@ -1,0 +1,95 @@
+//! Answers the most frequent queries, those for the addresses of a name and without options, without decoding them: that saves
+//! most of the resolver's time outside of the kernel. The replies have the same bytes as those of
+//! [`answer`](mod@crate::answer). Pure.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hickory_proto::rr::RecordType;
+use rand::Rng;
+
+use super::{TTL_SECONDS, shuffle};
+use crate::lookup::{LookupResult, lookup};
+use crate::message::{HEADER_BYTES, RESPONSE_BIT, question};
+use crate::zone::Zone;
+
+/// Size of a UDP reply that every client accepts (RFC 1035 §4.2.1). Larger replies are not made here.
+const MAX_REPLY_SIZE: usize = 512;
+
+/// The numbers of questions and records: one question and no records.
+const SECTION_COUNTS: [u8; 8] = [0, 1, 0, 0, 0, 0, 0, 0];
+const CLASS_IN: [u8; 2] = [0, 1];
+/// A flag in the third byte of a message. Queries with any other flag there are not answered here.
+const RECURSION_DESIRED: u8 = 0x01;
+/// A flag in the fourth byte of a message.
+const RECURSION_AVAILABLE: u8 = 0x80;
+/// The name of a record, as a pointer to the name of the question (RFC 1035 §4.1.4).
+const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_BYTES as u8];
+
+/// The reply to such a query, if the zones have the name.
+pub(crate) fn reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Option<Vec<u8>> {
+    let flags = query.get(2..4)?;
+    if flags[0] & !RECURSION_DESIRED != 0
+        || flags[1] != 0
+        || query.get(4..HEADER_BYTES)? != SECTION_COUNTS
+    {
+        return None;
+    }
+    let question = question(query).filter(|section| HEADER_BYTES + section.len() == query.len())?;
+    let (labels, rest) = question.split_at(question.len() - 4);
+    let kind = RecordType::from(u16::from_be_bytes([rest[0], rest[1]]));
+    if rest[2..] != CLASS_IN || !matches!(kind, RecordType::A | RecordType::AAAA) {
+        return None;
+    }
+    let addresses = match lookup(zones, &decode_name(labels)?, kind) {
+        LookupResult::NoData => Vec::new(),
+        LookupResult::Addresses(mut list) => {
+            shuffle(&mut list, rng);
+            list
+        }
+        _ => return None,
+    };
+    let mut reply = Vec::with_capacity(MAX_REPLY_SIZE);
+    reply.extend_from_slice(&query[..2]);
+    reply.extend_from_slice(&[RESPONSE_BIT | flags[0], RECURSION_AVAILABLE]);
+    reply.extend_from_slice(&SECTION_COUNTS);
+    reply[6..8].copy_from_slice(&u16::try_from(addresses.len()).ok()?.to_be_bytes());
+    reply.extend_from_slice(question);
+    for address in addresses {
+        write_record(&mut reply, &rest[..2], address);
+    }
+    (reply.len() <= MAX_REPLY_SIZE).then_some(reply)
+}
+
+/// The name as text. None if a label has characters that must be escaped.
+fn decode_name(labels: &[u8]) -> Option<String> {
+    let mut name = String::with_capacity(labels.len());
+    let mut rest = labels;
+    while let [length, after @ ..] = rest
+        && *length > 0
+    {
+        let (label, next) = after.split_at_checked(usize::from(*length))?;
+        if !label.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_')) {
+            return None;
+        }
+        name.extend(label.iter().map(|b| char::from(*b)));
+        name.push('.');
+        rest = next;
+    }
+    (!name.is_empty()).then_some(name)
+}
+
+fn write_record(reply: &mut Vec<u8>, kind: &[u8], address: IpAddr) {
+    let mut write = |data: &[u8]| {
+        reply.extend_from_slice(&QNAME_POINTER);
+        reply.extend_from_slice(kind);
+        reply.extend_from_slice(&CLASS_IN);
+        reply.extend_from_slice(&TTL_SECONDS.to_be_bytes());
+        reply.extend_from_slice(&[0, data.len() as u8]);
+        reply.extend_from_slice(data);
+    };
+    match address {
+        IpAddr::V4(v4) => write(&v4.octets()),
+        IpAddr::V6(v6) => write(&v6.octets()),
+    }
+}

@@ -1,0 +1,236 @@
+//! Audits Docker API requests. [`rules`] declares each route's audit action.
+//!
+//! A request is recorded once, by the node that serves it, for local and remote users alike. A request that only calls a gRPC
+//! service is recorded by that service. Command lines and bodies are never recorded, because they may contain passwords.
+
+mod rules;
+
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use swarm_api::AuditEvent;
+use swarm_api::audit::{DONE, UNKNOWN};
+use swarm_api::time::timestamp;
+use swarm_buildkit::{AuditedCall, Auditor};
+use tonic::Code;
+
+use self::rules::{Effect, Object};
+use crate::api::Api;
+use crate::query::Query;
+use crate::user::User;
+
+/// Lets a handler amend the audit event of its request. As an extractor it never fails.
+#[derive(Debug, Clone, Default)]
+pub struct Audit(Arc<Mutex<Amendments>>);
+
+#[derive(Debug, Default)]
+struct Amendments {
+    object: Option<String>,
+    is_delegated: bool,
+}
+
+impl Audit {
+    /// Sets the kind and name of the object, such as `network app`.
+    pub fn set_object(&self, object: String) {
+        self.0.lock().object = Some(object);
+    }
+
+    /// Sets the object to several of one `kind`. Has no effect if `names` is empty.
+    pub fn set_objects(&self, kind: &str, names: &[String]) {
+        if !names.is_empty() {
+            self.set_object(format!("{kind} {}", names.join(", ")));
+        }
+    }
+
+    /// Leaves the event to the gRPC service that the handler calls next.
+    pub fn delegate(&self) {
+        self.0.lock().is_delegated = true;
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Audit {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(parts.extensions.get().cloned().unwrap_or_default())
+    }
+}
+
+/// Response extension with the final status of an operation that continues in the response body. The first value set counts.
+#[derive(Debug, Clone, Default)]
+pub struct StreamStatus(Arc<OnceLock<StatusCode>>);
+
+impl StreamStatus {
+    /// Sets the status, unless it is already set.
+    pub fn set(&self, status: StatusCode) {
+        self.0.get_or_init(|| status);
+    }
+}
+
+/// Response extension: the request passed all authorization layers.
+#[derive(Debug, Clone, Copy)]
+struct Handled;
+
+/// The event of a request in progress. It is recorded on drop, so also if the client disconnects.
+struct PendingEvent {
+    api: Api,
+    event: AuditEvent,
+    audit: Audit,
+    status: StreamStatus,
+}
+
+impl Drop for PendingEvent {
+    fn drop(&mut self) {
+        let Amendments { object, is_delegated } = std::mem::take(&mut *self.audit.0.lock());
+        if is_delegated {
+            return;
+        }
+        let mut event = std::mem::take(&mut self.event);
+        event.object = object.unwrap_or(event.object);
+        event.outcome = self.status.0.get().copied().map_or_else(|| UNKNOWN.into(), outcome);
+        (self.api.system_info().record_audit)(event);
+    }
+}
+
+/// Middleware that records the request if its route is audited. It must be outside the authorization layers.
+pub async fn audit_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+    let query = Query::from_uri(request.uri()).unwrap_or_default();
+    let (method, path) = (request.method(), request.uri().path());
+    let Some((event, is_delegated)) = describe(&api, api.user(), method, path, &query) else {
+        return next.run(request).await;
+    };
+    if is_delegated {
+        let response = next.run(request).await;
+        if response.extensions().get::<Handled>().is_none() {
+            (api.system_info().record_audit)(AuditEvent {
+                outcome: outcome(response.status()),
+                ..event
+            });
+        }
+        return response;
+    }
+    let audit = Audit::default();
+    request.extensions_mut().insert(audit.clone());
+    let mut pending = PendingEvent { api, event, audit, status: StreamStatus::default() };
+    let mut response = next.run(request).await;
+    let Some(status) = response.extensions_mut().remove::<StreamStatus>() else {
+        pending.status.set(response.status());
+        return response;
+    };
+    pending.status = status;
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _until_sent = &pending;
+            frame
+        }))
+    })
+}
+
+/// Marks the responses of handlers. It must be inside the authorization layers: requests that they deny reach no gRPC service.
+pub async fn mark_handled(mut response: Response) -> Response {
+    response.extensions_mut().insert(Handled);
+    response
+}
+
+/// Records that a read-only client was denied an audited route.
+pub fn record_denial(api: &Api, user: &User, method: &Method, path: &str) {
+    if let Some((event, _)) = describe(api, Some(user), method, path, &Query::default()) {
+        (api.system_info().record_audit)(AuditEvent {
+            outcome: outcome(StatusCode::FORBIDDEN),
+            ..event
+        });
+    }
+}
+
+/// Returns the receiver of the audited calls on a BuildKit connection of `api`'s user.
+pub fn buildkit_auditor(api: Api) -> Auditor {
+    Arc::new(move |AuditedCall { action, object, code }| {
+        let outcome = match code {
+            None => UNKNOWN.into(),
+            Some(Code::Ok) => DONE.into(),
+            Some(code) => format!("{code:?}"),
+        };
+        (api.system_info().record_audit)(AuditEvent {
+            outcome,
+            ..new_event(api.user(), action, object)
+        });
+    })
+}
+
+/// Returns the event of a request, without an outcome, and whether a gRPC service records it. `None` if it is not audited.
+fn describe(
+    api: &Api,
+    user: Option<&User>,
+    method: &Method,
+    path: &str,
+    query: &Query,
+) -> Option<(AuditEvent, bool)> {
+    let Some((effect, name)) = rules::find(method, path) else {
+        // A route that was added without a rule is still recorded.
+        let action = method.as_str().to_ascii_lowercase();
+        return (!method.is_safe()).then(|| (new_event(user, &action, path.to_owned()), false));
+    };
+    let (action, object, is_delegated) = match effect {
+        Effect::ReadOnly | Effect::Stream => return None,
+        Effect::Audited(action, object) => (action, object, false),
+        Effect::Delegated(action, object) => (action, object, true),
+        Effect::Tunnel(action) => (action, Object::Path("builder"), true),
+    };
+    let object = object_name(api, object, &name, query).trim_end().to_owned();
+    Some((new_event(user, action, object), is_delegated))
+}
+
+/// Resolves IDs before the handler runs, because it may remove or rename the object.
+fn object_name(api: &Api, object: Object, name: &str, query: &Query) -> String {
+    let container = |reference: &str| {
+        let state = api.engine().inspect(reference.trim_start_matches('/'));
+        format!("container {}", state.map_or_else(|_| reference.to_owned(), |state| state.name))
+    };
+    match object {
+        Object::Path(kind) => format!("{kind} {name}"),
+        Object::Query(kind, key) => format!("{kind} {}", query.get_all(key).join(", ")),
+        Object::Container => container(name),
+        Object::Exec => match api.execs().get(name) {
+            Ok(exec) => container(&exec.config.container),
+            Err(_) => format!("exec {name}"),
+        },
+        Object::NewImage => {
+            let repository = [query.get("fromImage"), query.get("repo")].concat();
+            let source = [name, query.get("container")].concat();
+            let image = match query.get("tag") {
+                "" => format!("image {repository}"),
+                digest if digest.contains(':') => format!("image {repository}@{digest}"),
+                tag => format!("image {repository}:{tag}"),
+            };
+            if source.is_empty() { image } else { format!("{} from {source}", image.trim_end()) }
+        }
+    }
+}
+
+/// Returns an event that starts now. The managers fill in the node, and the user name of root on it.
+fn new_event(user: Option<&User>, action: &str, object: String) -> AuditEvent {
+    let addr =
+        user.and_then(|user| user.remote_addr).map(|addr| addr.ip().to_canonical().to_string());
+    AuditEvent {
+        timestamp: Some(timestamp(SystemTime::now())),
+        user: user.map(|user| user.client.name.clone()).unwrap_or_default(),
+        source_addr: addr.unwrap_or_default(),
+        action: action.to_owned(),
+        object,
+        ..AuditEvent::default()
+    }
+}
+
+fn outcome(status: StatusCode) -> String {
+    let has_failed = status.is_client_error() || status.is_server_error();
+    if has_failed { status.as_u16().to_string() } else { DONE.into() }
+}

@@ -1,0 +1,93 @@
+//! Networks and volumes that containers use: they are told of when a container starts, and again when it has ended.
+
+use std::collections::HashMap;
+
+use swarm_engine::plan::PlanMount;
+use swarm_engine::{ContainerState, Engine};
+use swarm_standalone::Containers;
+use swarm_standalone::host_config::Settings;
+
+use super::{Event, Events};
+
+/// What one container uses.
+#[derive(Default)]
+struct Attachments {
+    is_build: bool,
+    /// Ids and names.
+    networks: Vec<(String, String)>,
+    /// Names, paths in the container, and whether it may write there.
+    volumes: Vec<(String, String, bool)>,
+}
+
+/// What the running containers use, by their ids.
+#[derive(Default)]
+pub struct AttachmentTracker(HashMap<String, Attachments>);
+
+impl AttachmentTracker {
+    /// The container is about to be told as started.
+    pub fn on_start(
+        &mut self,
+        engine: &Engine,
+        containers: &Containers,
+        id: &str,
+        events: &Events,
+    ) {
+        let Ok(container) = engine.inspect(id) else { return };
+        let attachments = Attachments::from_container(&container, containers);
+        for (network, name) in &attachments.networks {
+            attachments.emit(events, network_event("connect", network, name, id));
+        }
+        for (name, target, is_writable) in &attachments.volumes {
+            let event = volume_event("mount", name, id).with("destination", target);
+            attachments.emit(events, event.with("propagation", "").with("read/write", is_writable));
+        }
+        self.0.insert(id.to_owned(), attachments);
+    }
+
+    /// The container was told as ended. It may be removed already.
+    pub fn on_exit(&mut self, engine: &Engine, containers: &Containers, id: &str, events: &Events) {
+        let recorded = self.0.remove(id).unwrap_or_default();
+        // It may have left networks since.
+        let current =
+            engine.inspect(id).map(|container| Attachments::from_container(&container, containers));
+        let attachments = current.unwrap_or(recorded);
+        for (network, name) in &attachments.networks {
+            attachments.emit(events, network_event("disconnect", network, name, id));
+        }
+        for (name, ..) in &attachments.volumes {
+            attachments.emit(events, volume_event("unmount", name, id));
+        }
+    }
+}
+
+impl Attachments {
+    fn emit(&self, events: &Events, event: Event) {
+        events.emit(Event { is_build: self.is_build, ..event });
+    }
+
+    fn from_container(container: &ContainerState, containers: &Containers) -> Self {
+        let endpoints = Settings::from_container(container).endpoints.into_iter();
+        let network = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
+        let volume = |mount: &PlanMount| match mount {
+            PlanMount::Bind { volume: Some(name), target, read_only, .. } => {
+                Some((name.clone(), target.to_string_lossy().into_owned(), !read_only))
+            }
+            _ => None,
+        };
+        Self {
+            is_build: container.is_build(),
+            networks: network.map(|network| (network.id, network.name)).collect(),
+            volumes: container.plan().mounts.iter().filter_map(volume).collect(),
+        }
+    }
+}
+
+/// A container joins or leaves a network of this node.
+pub fn network_event(action: &str, network: &str, name: &str, container: &str) -> Event {
+    let event = Event::local("network", action, network).with("container", container);
+    event.with("name", name).with("type", "bridge")
+}
+
+fn volume_event(action: &str, name: &str, container: &str) -> Event {
+    Event::local("volume", action, name).with("container", container).with("driver", "local")
+}

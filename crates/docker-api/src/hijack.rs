@@ -1,0 +1,58 @@
+//! Connections that carry something else after the answer's head, as Docker's clients ask for them: the streams of a command
+//! (`Upgrade: tcp`), or calls of the other protocol of builds (`Upgrade: h2c`).
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+
+/// A client's wish for such a connection.
+pub struct UpgradeRequest(OnUpgrade);
+
+impl UpgradeRequest {
+    /// That of the request, if it has one.
+    pub fn from_request(request: &mut Request) -> Option<Self> {
+        let has_upgrade = request.headers().contains_key(UPGRADE);
+        request.extensions_mut().remove::<OnUpgrade>().filter(|_| has_upgrade).map(Self)
+    }
+
+    /// Grants it for the streams of a command: `converse` gets the connection once the client has the answer.
+    pub fn accept<F>(
+        self,
+        content_type: &'static str,
+        handler: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
+    ) -> Response
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut response = self.accept_as("tcp", handler);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        response
+    }
+
+    /// Grants it for this protocol.
+    pub fn accept_as<F>(
+        self,
+        protocol: &'static str,
+        handler: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
+    ) -> Response
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        swarm_budget::spawn(async move {
+            match self.0.await {
+                Ok(connection) => handler(TokioIo::new(connection)).await,
+                Err(error) => tracing::debug!(%error, "a client has gone before its stream"),
+            }
+        });
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        for (name, value) in [(CONNECTION, "Upgrade"), (UPGRADE, protocol)] {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        response
+    }
+}

@@ -1,0 +1,376 @@
+//! A container as JSON, in short and in full.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use swarm_api::time::from_nanos;
+use swarm_docker_types::ObjectBuilder;
+use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
+use swarm_engine::image::Image;
+use swarm_engine::plan::{PlanMount, file};
+use swarm_engine::{CheckResult, ContainerSpec, ContainerState, HealthState, MountKind, Phase};
+use swarm_standalone::host_config::Settings;
+
+use super::endpoint::Networks;
+use super::host_config::{host_config, network_mode, or_null};
+use super::network_settings::NetworkState;
+use super::size::Size;
+use crate::api::Api;
+use crate::routes::images;
+
+/// An element of the list of containers. It is written without a [`Value`] between: lists are long, and dashboards ask for them
+/// again and again.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Summary<'c> {
+    id: &'c str,
+    names: [String; 1],
+    image: &'c str,
+    #[serde(rename = "ImageID")]
+    image_id: &'c str,
+    command: String,
+    created: u64,
+    ports: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size_rw: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size_root_fs: Option<u64>,
+    labels: &'c BTreeMap<String, String>,
+    state: &'static str,
+    status: String,
+    host_config: Value,
+    network_settings: SummaryNetworkSettings,
+    mounts: Vec<Value>,
+}
+
+/// What a list has of `NetworkSettings`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SummaryNetworkSettings {
+    networks: Networks,
+}
+
+impl<'c> Summary<'c> {
+    /// What is to be said of `container` at `now`, with its size if that was measured.
+    pub fn new(
+        api: &Api,
+        container: &'c ContainerState,
+        net_state: &NetworkState,
+        size: Option<&Size>,
+        now: i64,
+    ) -> Self {
+        Self {
+            id: &container.id,
+            names: [format!("/{}", container.name)],
+            image: &container.spec().image,
+            image_id: &container.image_id,
+            command: format_command(if api.can_see_details(container) {
+                &container.plan().args
+            } else {
+                &[]
+            }),
+            created: container.created_at / 1_000_000_000,
+            ports: net_state.port_list(container),
+            // Docker leaves out a size of 0.
+            size_rw: size.map(|size| size.writable).filter(|bytes| *bytes > 0),
+            size_root_fs: size.map(Size::total),
+            labels: container.labels(),
+            state: net_state.state(container),
+            status: format_status(container, net_state.state(container), now),
+            host_config: json!({"NetworkMode": network_mode(container)}),
+            network_settings: SummaryNetworkSettings { networks: net_state.networks(container) },
+            mounts: mounts(container).iter().map(MountPoint::to_json).collect(),
+        }
+    }
+}
+
+/// Words with spaces are put between quotes.
+fn format_command(args: &[String]) -> String {
+    let quoted = |arg: &String| if arg.contains(' ') { format!("'{arg}'") } else { arg.clone() };
+    let first = args.iter().take(1).cloned();
+    first.chain(args.iter().skip(1).map(quoted)).collect::<Vec<_>>().join(" ")
+}
+
+/// `Up 5 minutes (healthy)`
+fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
+    let since = |start: u64| {
+        let elapsed = u64::try_from(now).unwrap_or(0).saturating_sub(start);
+        human_duration(Duration::from_nanos(elapsed))
+    };
+    match &container.phase {
+        Phase::Created => "Created".to_owned(),
+        Phase::Exited(exit) => {
+            let label = if state == "restarting" { "Restarting" } else { "Exited" };
+            format!("{label} ({}) {} ago", exit.code, since(exit.finished_at))
+        }
+        Phase::Running => {
+            let uptime = since(container.started_at.unwrap_or(container.created_at));
+            match container.health {
+                _ if container.is_paused => format!("Up {uptime} (Paused)"),
+                HealthState::None => format!("Up {uptime}"),
+                HealthState::Starting => format!("Up {uptime} (health: starting)"),
+                state => format!("Up {uptime} ({})", health_name(state)),
+            }
+        }
+    }
+}
+
+/// The word that Docker has for it.
+pub fn health_name(state: HealthState) -> &'static str {
+    match state {
+        HealthState::None => "none",
+        HealthState::Starting => "starting",
+        HealthState::Healthy => "healthy",
+        HealthState::Unhealthy => "unhealthy",
+    }
+}
+
+/// All there is to say of a container.
+pub fn inspect_response(
+    container: &ContainerState,
+    image: Option<&Image>,
+    net_state: &NetworkState,
+) -> Value {
+    let plan = container.plan();
+    let (path, args) =
+        plan.args.split_first().map_or(("", &[][..]), |(path, args)| (path.as_str(), args));
+    let file_path = |name: &str| plan.dir.join(name).to_string_lossy().into_owned();
+    let layers: Vec<_> = plan.layers.iter().rev().map(|layer| layer.to_string_lossy()).collect();
+    let mounts: Vec<Value> = mounts(container).iter().map(MountPoint::to_json).collect();
+    ObjectBuilder::default()
+        .set("Id", container.id.as_str())
+        .set("Created", format_time(Some(container.created_at)))
+        .set("Path", path)
+        .set("Args", args)
+        .set("State", state(container, net_state.state(container)))
+        .set("Image", container.image_id.as_str())
+        .set("ResolvConfPath", file_path("resolv.conf"))
+        .set("HostnamePath", file_path("hostname"))
+        .set("HostsPath", file_path("hosts"))
+        .set("LogPath", file_path(file::LOG))
+        .set("Name", format!("/{}", container.name))
+        .set("RestartCount", Settings::from_container(container).restart_count)
+        .set("Driver", "overlay2")
+        .set("Platform", "linux")
+        .set("MountLabel", "")
+        .set("ProcessLabel", "")
+        .set("AppArmorProfile", plan.apparmor.as_deref().unwrap_or_default())
+        .set("ExecIDs", Value::Null)
+        .set("HostConfig", host_config(container))
+        .set(
+            "GraphDriver",
+            json!({"Name": "overlay2", "Data": {
+                "LowerDir": layers.join(":"),
+                "UpperDir": file_path("upper"),
+                "WorkDir": file_path("work"),
+            }}),
+        )
+        .set("Mounts", mounts)
+        .set("Config", config(container, image, net_state))
+        .set("NetworkSettings", network_settings(container, net_state))
+        .build()
+}
+
+/// Go's zero for a time that has not come.
+fn format_time(nanos: Option<u64>) -> String {
+    let time = nanos.map(|nanos| from_nanos(i64::try_from(nanos).unwrap_or(i64::MAX)));
+    rfc3339_or_zero(time.as_ref())
+}
+
+fn state(container: &ContainerState, name: &str) -> Value {
+    let exit = match &container.phase {
+        Phase::Exited(status) => Some(status),
+        Phase::Created | Phase::Running => None,
+    };
+    let is_running = container.phase == Phase::Running;
+    let failure = Settings::from_container(container).failure.filter(|_| !is_running);
+    let (code, error) = match &failure {
+        Some(failure) => (failure.code, Some(failure.message.as_str())),
+        None => {
+            (exit.map_or(0, |status| status.code), exit.and_then(|status| status.error.as_deref()))
+        }
+    };
+    let check = |check: &CheckResult| {
+        json!({
+            "Start": format_time(Some(check.started_at)),
+            "End": format_time(Some(check.finished_at)),
+            "ExitCode": check.code,
+            "Output": check.output,
+        })
+    };
+    let health = json!({
+        "Status": health_name(container.health),
+        "FailingStreak": container.health_log.failures,
+        "Log": container.health_log.checks.iter().map(check).collect::<Vec<_>>(),
+    });
+    ObjectBuilder::default()
+        .set("Status", name)
+        .set("Running", is_running || name == "restarting")
+        .set("Paused", container.is_paused)
+        .set("Restarting", name == "restarting")
+        .set("OOMKilled", exit.is_some_and(|status| status.oom_killed))
+        .set("Dead", false)
+        .set("Pid", container.pid.filter(|_| is_running).unwrap_or(0))
+        .set("ExitCode", code)
+        .set("Error", error.unwrap_or_default())
+        .set("StartedAt", format_time(container.started_at))
+        .set("FinishedAt", format_time(exit.map(|status| status.finished_at)))
+        .some("Health", (container.health != HealthState::None).then_some(health))
+        .build()
+}
+
+fn config(container: &ContainerState, image: Option<&Image>, net_state: &NetworkState) -> Value {
+    let settings = Settings::from_container(container);
+    let is_requested = |key: &str| settings.request["Config"][key] == true;
+    let (spec, plan) = (container.spec(), container.plan());
+    let config = image.map(|image| image.config.clone()).unwrap_or_default();
+    let entrypoint = spec.entrypoint.as_ref().unwrap_or(&config.entrypoint);
+    let is_overridden = !spec.cmd.is_empty() || spec.entrypoint.is_some();
+    let command = if is_overridden { &spec.cmd } else { &config.cmd };
+    let check = container.healthcheck().map(images::healthcheck);
+    let signal = spec.stop_signal.clone().unwrap_or(config.stop_signal);
+    ObjectBuilder::default()
+        .set("Hostname", plan.hostname.as_str())
+        .set("Domainname", plan.domainname.as_deref().unwrap_or_default())
+        .set("User", plan.user.as_str())
+        .set("AttachStdin", is_requested("AttachStdin"))
+        .set("AttachStdout", is_requested("AttachStdout"))
+        .set("AttachStderr", is_requested("AttachStderr"))
+        .opt("ExposedPorts", net_state.exposed_map(container))
+        .set("Tty", spec.tty)
+        .set("OpenStdin", spec.stdin)
+        .set("StdinOnce", is_requested("StdinOnce"))
+        .set("Env", environment(spec, &config.env))
+        .set("Cmd", or_null(command))
+        .some("Healthcheck", check)
+        .set("Image", spec.image.as_str())
+        .set("Volumes", Some(json!(config.volumes)).filter(|_| !config.volumes.is_empty()))
+        .set("WorkingDir", plan.workdir.as_str())
+        .set("Entrypoint", or_null(entrypoint))
+        .set("OnBuild", Value::Null)
+        .set("Labels", json!(container.labels()))
+        .opt("StopSignal", signal)
+        .opt("StopTimeout", settings.request["Config"]["StopTimeout"].clone())
+        .build()
+}
+
+/// What was asked for, and what the image has beside it. A name without a value takes one away.
+fn environment(spec: &ContainerSpec, image: &[String]) -> Vec<String> {
+    let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
+    let overridden: HashSet<String> = spec.env.iter().map(name).collect();
+    let inherited = image.iter().filter(|entry| !overridden.contains(&name(entry)));
+    spec.env.iter().chain(inherited).cloned().collect()
+}
+
+/// What is said twice in it is for older clients, who look at the default network alone.
+fn network_settings(container: &ContainerState, net_state: &NetworkState) -> Value {
+    let networks = json!(net_state.networks(container));
+    let mut settings = json!({
+        "Bridge": "",
+        "SandboxID": "",
+        "SandboxKey": "",
+        "Ports": net_state.port_map(container),
+        "HairpinMode": false,
+        "LinkLocalIPv6Address": "",
+        "LinkLocalIPv6PrefixLen": 0,
+        "SecondaryIPAddresses": null,
+        "SecondaryIPv6Addresses": null,
+        "EndpointID": "",
+        "Gateway": "",
+        "GlobalIPv6Address": "",
+        "GlobalIPv6PrefixLen": 0,
+        "IPAddress": "",
+        "IPPrefixLen": 0,
+        "IPv6Gateway": "",
+        "MacAddress": "",
+    });
+    if let Some(bridge) = networks.get("bridge").and_then(Value::as_object) {
+        for key in ["EndpointID", "Gateway", "IPAddress", "IPPrefixLen", "MacAddress"] {
+            settings[key] = bridge[key].clone();
+        }
+    }
+    settings["Networks"] = networks;
+    settings
+}
+
+/// Something that is mounted into a container.
+pub struct MountPoint {
+    kind: &'static str,
+    /// Of a volume.
+    name: String,
+    source: String,
+    target: String,
+    read_only: bool,
+    propagation: &'static str,
+}
+
+impl MountPoint {
+    fn new(container: &ContainerState, mount: &PlanMount) -> Self {
+        let base = MountPoint {
+            kind: "tmpfs",
+            name: String::new(),
+            source: String::new(),
+            target: mount.target().to_string_lossy().into_owned(),
+            read_only: false,
+            propagation: "",
+        };
+        let PlanMount::Bind { source, read_only, propagation, volume, .. } = mount else {
+            return base;
+        };
+        let requested =
+            container.spec().mounts.iter().find(|requested| requested.target == *mount.target());
+        let source_path = source.to_string_lossy().into_owned();
+        let bound = MountPoint { source: source_path, read_only: *read_only, ..base };
+        if requested.is_some_and(|requested| matches!(requested.kind, MountKind::Bind { .. })) {
+            return MountPoint { kind: "bind", propagation: propagation.option(), ..bound };
+        }
+        if let Some(name) = volume {
+            return MountPoint { kind: "volume", name: name.clone(), ..bound };
+        }
+        // In records of earlier versions, the folder of a volume's content is in one of the volume's name.
+        let dir = source.parent().and_then(|parent| parent.file_name());
+        let name = dir.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        MountPoint { kind: "volume", name, ..bound }
+    }
+
+    /// Whether it is the volume of this name, or where this path leads.
+    pub fn matches(&self, filter: &str) -> bool {
+        self.name == filter || self.target == filter
+    }
+
+    fn to_json(&self) -> Value {
+        let is_volume = self.kind == "volume";
+        ObjectBuilder::default()
+            .set("Type", self.kind)
+            .opt("Name", self.name.as_str())
+            .set("Source", self.source.as_str())
+            .set("Destination", self.target.as_str())
+            .opt("Driver", if is_volume { "local" } else { "" })
+            .set("Mode", if is_volume { "z" } else { "" })
+            .set("RW", !self.read_only)
+            .set("Propagation", self.propagation)
+            .build()
+    }
+}
+
+/// What was mounted for the container and its image.
+pub fn mounts(container: &ContainerState) -> Vec<MountPoint> {
+    container.plan().mounts.iter().map(|mount| MountPoint::new(container, mount)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_quotes_arguments_with_spaces() {
+        let args = ["/bin/sh", "-c", "echo hello"].map(str::to_owned);
+        assert_eq!(format_command(&args), "/bin/sh -c 'echo hello'");
+        assert_eq!(
+            (format_command(&args[..1]), format_command(&[])),
+            ("/bin/sh".to_owned(), String::new())
+        );
+    }
+}

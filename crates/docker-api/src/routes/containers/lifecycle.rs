@@ -1,0 +1,228 @@
+//! What is done with a container after it was made: it is started, ended, suspended, changed and removed.
+
+use std::time::Duration;
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Json;
+use serde_json::{Value, json};
+use swarm_api::time::unix_nanos;
+use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, signal};
+use swarm_standalone::ContainersError;
+
+use super::{find, limits};
+use crate::api::Api;
+use crate::audit::Audit;
+use crate::container_spec::{parse_resources, parse_restart_policy, validate_name};
+use crate::error::{Error, Result};
+use crate::fields::Fields;
+use crate::query::{Filters, Query};
+
+/// `start`: 304 if it runs already.
+pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
+    let container = find(&api, &id)?;
+    if container.is_paused {
+        let message = "cannot start a paused container, try unpause instead";
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    if container.phase == Phase::Running {
+        return Ok(StatusCode::NOT_MODIFIED);
+    }
+    match api.containers().start(&container.id).await {
+        // Somebody else has just started it.
+        Err(ContainersError::InvalidState(_)) if find(&api, &id)?.phase == Phase::Running => {
+            Ok(StatusCode::NOT_MODIFIED)
+        }
+        result => result.map(|()| StatusCode::NO_CONTENT).map_err(Into::into),
+    }
+}
+
+/// The signal and the patience that a stop is asked for.
+fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
+    let name = Some(query.get("signal")).filter(|text| !text.is_empty());
+    let signal = name.map(|text| signal(text).map_err(Error::invalid)).transpose()?;
+    let grace = match query.get("t") {
+        "" => None,
+        text => {
+            let invalid = |_| Error::invalid(format!("invalid t '{text}': want seconds"));
+            let seconds = text.parse::<i64>().map_err(invalid)?;
+            Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::from(u32::MAX))))
+        }
+    };
+    Ok((signal, grace))
+}
+
+/// `stop`: 304 if it does not run.
+pub async fn stop(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<StatusCode> {
+    let (signal, grace) = stop_options(&query)?;
+    let was_running = api.containers().stop(&find(&api, &id)?.id, signal, grace).await?;
+    Ok(if was_running { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED })
+}
+
+/// `restart`
+pub async fn restart_container(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<StatusCode> {
+    let (signal, grace) = stop_options(&query)?;
+    api.containers().restart(&find(&api, &id)?.id, signal, grace).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `kill`
+pub async fn kill(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<StatusCode> {
+    let signal = match query.get("signal") {
+        "" => signal("KILL"),
+        name => signal(name),
+    };
+    let container = find(&api, &id)?;
+    if container.phase != Phase::Running {
+        let message =
+            format!("cannot kill container: {id}: container {} is not running", container.id);
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    api.containers().kill(&container.id, signal.map_err(Error::invalid)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `pause`
+pub async fn pause(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
+    let container = find(&api, &id)?;
+    if container.is_paused {
+        let message = format!("Container {} is already paused", container.id);
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    check_running(&container)?;
+    api.engine().pause(&container.id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `unpause`
+pub async fn unpause(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
+    let container = find(&api, &id)?;
+    if !container.is_paused {
+        let message = format!("Container {} is not paused", container.id);
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
+    api.engine().unpause(&container.id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn check_running(container: &ContainerState) -> Result<()> {
+    if container.phase == Phase::Running {
+        return Ok(());
+    }
+    let message = format!("container {} is not running", container.id);
+    Err(Error::new(StatusCode::CONFLICT, message))
+}
+
+/// `rename`
+pub async fn rename(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<StatusCode> {
+    let name = validate_name(query.get("name").trim_start_matches('/'))?;
+    if name.is_empty() {
+        return Err(Error::invalid("Neither old nor new names may be empty"));
+    }
+    api.containers().rename(&find(&api, &id)?.id, &name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `update`: what is not given stays as it is.
+pub async fn update(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    mut body: Fields,
+) -> Result<Json<Value>> {
+    let container = find(&api, &id)?;
+    let policy = body.optional_object("RestartPolicy")?;
+    let is_named = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
+    let policy = policy.filter(is_named).map(parse_restart_policy).transpose()?;
+    let current = container.spec().resources.clone();
+    let mut limits = parse_resources(&mut body, current.clone())?;
+    let warnings = limits::validate(&api, &mut limits)?;
+    let has_changed = serde_json::to_value(&limits).ok() != serde_json::to_value(&current).ok();
+    api.containers().update(&container.id, has_changed.then_some(limits), policy).await?;
+    Ok(Json(json!({ "Warnings": warnings })))
+}
+
+/// `resize`
+pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
+    let (size, container) = (terminal_size(&query)?, find(&api, &id)?);
+    api.engine().resize(&container.id, size).await?;
+    let attributes = [("height", query.get("h")), ("width", query.get("w"))];
+    api.emit_container_event(&container, "resize", &attributes);
+    Ok(())
+}
+
+/// Height and width of a terminal.
+pub fn terminal_size(query: &Query) -> Result<TerminalSize> {
+    let dimension = |name| {
+        let text = query.get(name);
+        let message = || format!("invalid {name} '{text}': want a number of characters");
+        text.parse::<u16>().map_err(|_| Error::invalid(message()))
+    };
+    Ok(TerminalSize { rows: dimension("h")?, columns: dimension("w")? })
+}
+
+/// `DELETE /containers/{id}/{alias}`: a link, whose name begins with that of the container that has it.
+pub async fn remove_link(
+    State(api): State<Api>,
+    Path((id, alias)): Path<(String, String)>,
+    query: Query,
+) -> Result<StatusCode> {
+    if !query.flag("link") {
+        return Err(Error::not_found(format!("No such container: {id}/{alias}")));
+    }
+    api.containers().unlink(&find(&api, &id)?.id, &alias).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `DELETE /containers/{id}`
+pub async fn remove(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<StatusCode> {
+    if query.flag("link") {
+        return Err(Error::invalid(format!("Cannot remove link {id}: want CONTAINER/NAME")));
+    }
+    let volumes = if query.flag("v") { RemoveVolumes::Anonymous } else { RemoveVolumes::Keep };
+    api.containers().remove(&find(&api, &id)?.id, query.flag("force"), volumes).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `POST /containers/prune`
+pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
+    let filters = query.filters(&["label", "label!", "until"])?;
+    let until = filters.until()?.unwrap_or_else(|| unix_nanos(std::time::SystemTime::now()));
+    let should_prune =
+        |container: &ContainerState| matches_prune_filters(container, &filters, until);
+    let (mut reclaimed, containers) = (0, api.engine().list());
+    for container in containers.iter().filter(|c| c.phase != Phase::Running && should_prune(c)) {
+        // One that is gone meanwhile takes nothing any more.
+        reclaimed += api.engine().writable_layer_size(&container.id).await.unwrap_or(0);
+    }
+    let removed = api.containers().prune(should_prune).await?;
+    let ids: std::collections::HashSet<&String> = removed.iter().collect();
+    let names = containers.iter().filter(|c| ids.contains(&c.id)).map(|c| c.name.clone());
+    audit.set_objects("container", &names.collect::<Vec<_>>());
+    let removed = Some(removed).filter(|removed| !removed.is_empty());
+    Ok(Json(json!({ "ContainersDeleted": removed, "SpaceReclaimed": reclaimed })))
+}
+
+fn matches_prune_filters(container: &ContainerState, filters: &Filters, until: i64) -> bool {
+    i64::try_from(container.created_at).is_ok_and(|created| created < until)
+        && filters.match_prune_labels(Some(container.labels()))
+}

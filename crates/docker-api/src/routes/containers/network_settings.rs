@@ -1,0 +1,288 @@
+//! The networks and ports of containers: for those of tasks, what this node's agent knows, for others what is kept with them.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
+use swarm_docker_types::ObjectBuilder;
+use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
+use swarm_standalone::cluster::ClusterNetwork;
+use swarm_standalone::host_config::{Endpoint as EndpointConfig, HostPort, Settings};
+use swarm_standalone::network::Network as LocalNetwork;
+
+use super::endpoint::{Endpoint, Networks};
+use super::port_filter::PortFilter;
+use crate::api::{Api, NodeAssignments};
+
+/// Whether the container runs a task of the cluster.
+pub fn is_task(container: &ContainerState) -> bool {
+    container.task_labels().is_some_and(|labels| labels.contains_key(TASK_LABEL))
+}
+
+/// The tasks, networks and images of this node, by id.
+#[derive(Debug, Default)]
+pub struct NetworkState {
+    tasks: HashMap<String, Arc<Task>>,
+    networks: HashMap<String, Network>,
+    /// Those that belong to no cluster.
+    local_networks: HashMap<String, LocalNetwork>,
+    /// What images expose, such as `80/tcp`.
+    exposed: HashMap<String, Vec<String>>,
+    /// Ids of containers that are about to be started again.
+    restarting: BTreeSet<String>,
+}
+
+/// A port of the host that leads to a container.
+struct PortBinding {
+    host_ip: String,
+    published: u32,
+    target: u32,
+    protocol: &'static str,
+}
+
+impl NetworkState {
+    /// Of these containers.
+    pub async fn collect(api: &Api, containers: &[ContainerState]) -> Self {
+        let NodeAssignments { tasks, networks } = (api.system_info().assignments)();
+        let images: BTreeSet<&String> = containers.iter().map(|c| &c.image_id).collect();
+        let mut exposed = HashMap::new();
+        for id in images {
+            // One that was removed meanwhile exposes nothing.
+            if let Ok(image) = api.engine().images().get(id).await {
+                exposed.insert(id.clone(), image.config.exposed_ports.into_keys().collect());
+            }
+        }
+        let local_networks = api.containers().networks().into_iter();
+        let is_restarting = |c: &&ContainerState| api.containers().is_restarting(c);
+        let restarting = containers.iter().filter(is_restarting).map(|c| c.id.clone()).collect();
+        Self {
+            tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
+            networks: networks.into_iter().map(|n| (n.id.clone(), n)).collect(),
+            local_networks: local_networks.map(|n| (n.id.clone(), n)).collect(),
+            exposed,
+            restarting,
+        }
+    }
+
+    /// Docker's word for the state of the container.
+    pub fn state(&self, container: &ContainerState) -> &'static str {
+        match container.phase {
+            Phase::Running if container.is_paused => "paused",
+            Phase::Exited(_) if self.restarting.contains(&container.id) => "restarting",
+            _ => container.phase.as_str(),
+        }
+    }
+
+    fn task(&self, container: &ContainerState) -> Option<&Task> {
+        self.tasks.get(container.task_labels()?.get(TASK_LABEL)?).map(|task| &**task)
+    }
+
+    /// Returns the names and ids by which a filter selects the container's networks.
+    pub fn network_names(&self, container: &ContainerState) -> Vec<String> {
+        let networks = self.networks(container).0.into_iter();
+        let names = networks.flat_map(|(name, endpoint)| [name, endpoint.network_id().to_owned()]);
+        names.chain([default_network_mode(container).to_owned()]).collect()
+    }
+
+    /// `NetworkSettings.Networks`.
+    pub fn networks(&self, container: &ContainerState) -> Networks {
+        let shared = match container.spec().network {
+            NetworkMode::Host => Some("host"),
+            NetworkMode::None if container.owner() == Owner::Task => Some("none"),
+            _ => None,
+        };
+        if let Some(name) = shared {
+            return Networks(vec![(name.to_owned(), Endpoint::default())]);
+        }
+        let Some(task) = self.task(container) else { return self.standalone_networks(container) };
+        let endpoints = task.networks.iter().filter_map(|attachment| {
+            let network = self.networks.get(&attachment.network_id)?;
+            let address = attachment.address.parse::<Ipv4Addr>().ok();
+            let subnets = network.subnets();
+            let subnet = subnets.iter().find(|net| address.is_some_and(|ip| net.contains(&ip)));
+            let endpoint = Endpoint::new(&network.id, &container.id)
+                .with_address(address, subnet.map(|subnet| subnet.prefix_len()))
+                .with_static_ip(address)
+                .with_names(&attachment.aliases, &attachment.aliases);
+            Some((network.spec_name().to_owned(), endpoint))
+        });
+        Networks(endpoints.collect())
+    }
+
+    /// Those of a container of a user.
+    fn standalone_networks(&self, container: &ContainerState) -> Networks {
+        let short_id = container.id.get(..12).unwrap_or_default();
+        let settings = Settings::from_container(container);
+        let endpoints = settings.endpoints.iter().map(|config| {
+            let base_names = [container.name.clone(), short_id.to_owned()];
+            let names: Vec<String> =
+                base_names.into_iter().chain(config.aliases.iter().cloned()).collect();
+            if let Some(network) = &config.cluster {
+                return (
+                    network.name.clone(),
+                    cluster_endpoint(network, container, config, &names),
+                );
+            }
+            let Some(network) = self.local_networks.get(&config.network) else {
+                return (config.network.clone(), Endpoint::default().with_config(config));
+            };
+            let names = if network.is_default() { Vec::new() } else { names };
+            let gateway = config.address.map(|_| network.gateway);
+            let endpoint = Endpoint::new(&network.id, &container.id)
+                .with_address(config.address, config.address.map(|_| network.subnet.prefix_len()))
+                .with_address6(network.address6(config), network.ipv6())
+                .with_gateway(gateway)
+                .with_config(config)
+                .with_names(&config.aliases, &names);
+            (network.name.clone(), endpoint)
+        });
+        Networks(endpoints.collect())
+    }
+
+    /// The ports that this node holds for the container while it runs.
+    fn ports(&self, container: &ContainerState) -> Vec<PortBinding> {
+        if container.phase != Phase::Running {
+            return Vec::new();
+        }
+        if container.owner() == Owner::User {
+            return Settings::from_container(container)
+                .bound_ports
+                .iter()
+                .map(standalone_binding)
+                .collect();
+        }
+        let status = self.task(container).and_then(|task| task.status.as_ref());
+        status.map_or_else(Vec::new, |status| status.host_ports.iter().map(task_binding).collect())
+    }
+
+    /// The ports that the container exposes, by itself or by its image.
+    fn exposed(&self, container: &ContainerState) -> Vec<String> {
+        let mut ports = self.exposed.get(&container.image_id).cloned().unwrap_or_default();
+        if container.owner() == Owner::User {
+            let settings = Settings::from_container(container);
+            let published = settings.ports.iter().map(|port| (port.target, port.protocol));
+            let configured = settings.exposed.iter().copied().chain(published);
+            ports.extend(configured.map(|(port, protocol)| format!("{port}/{protocol}")));
+            let mut seen = HashSet::new();
+            ports.retain(|name| seen.insert(name.clone()));
+        }
+        ports
+    }
+
+    /// `Ports` of an element of the list: also those that nobody holds, while the container runs.
+    pub fn port_list(&self, container: &ContainerState) -> Value {
+        if container.phase != Phase::Running {
+            return json!([]);
+        }
+        let bindings = self.ports(container);
+        let bound_names: HashSet<String> = bindings.iter().map(PortBinding::name).collect();
+        let is_unpublished = |name: &String| !bound_names.contains(name);
+        let exposed = self.exposed(container).into_iter().filter(is_unpublished);
+        let exposed = exposed.filter_map(|name| {
+            let (port, kind) = name.split_once('/')?;
+            Some(json!({"PrivatePort": port.parse::<u16>().ok()?, "Type": kind}))
+        });
+        let to_json = |port: &PortBinding| {
+            json!({
+                "IP": port.host_ip,
+                "PrivatePort": port.target,
+                "PublicPort": port.published,
+                "Type": port.protocol,
+            })
+        };
+        bindings.iter().map(to_json).chain(exposed).collect()
+    }
+
+    /// `NetworkSettings.Ports`: also those that are exposed and nobody holds.
+    pub fn port_map(&self, container: &ContainerState) -> Value {
+        let is_standalone = container.owner() == Owner::User;
+        if is_standalone && container.phase != Phase::Running {
+            return json!({});
+        }
+        let exposed = self.exposed(container);
+        let mut map = exposed
+            .iter()
+            .fold(ObjectBuilder::default(), |doc, port| doc.set(port, Value::Null))
+            .build();
+        for port in self.ports(container) {
+            let binding = json!({"HostIp": port.host_ip, "HostPort": port.published.to_string()});
+            match &mut map[port.name()] {
+                Value::Array(bindings) => bindings.push(binding),
+                entry => *entry = json!([binding]),
+            }
+        }
+        map
+    }
+
+    /// `Config.ExposedPorts`
+    pub fn exposed_map(&self, container: &ContainerState) -> Value {
+        self.exposed(container).into_iter().map(|name| (name, json!({}))).collect()
+    }
+
+    /// Whether the node holds one of the ports of `published`, or the container has one of `exposed`.
+    pub fn has_port(
+        &self,
+        container: &ContainerState,
+        published: &PortFilter,
+        exposed: &PortFilter,
+    ) -> bool {
+        let bindings = self.ports(container);
+        let mut names = bindings.iter().map(PortBinding::name).chain(self.exposed(container));
+        bindings.iter().any(|port| published.matches(port.published, port.protocol))
+            || names.any(|name| exposed.matches_name(&name))
+    }
+}
+
+impl PortBinding {
+    /// `80/tcp`
+    fn name(&self) -> String {
+        format!("{}/{}", self.target, self.protocol)
+    }
+}
+
+/// A container of a user in a network of the cluster.
+fn cluster_endpoint(
+    network: &ClusterNetwork,
+    container: &ContainerState,
+    config: &EndpointConfig,
+    names: &[String],
+) -> Endpoint {
+    let subnet6 = network.ipv6().filter(|_| config.address.is_some());
+    let address6 = subnet6.and_then(|subnet6| Some(subnet6.derive_address(config.address?)));
+    Endpoint::new(&network.id, &container.id)
+        .with_address(config.address, config.address.map(|_| network.subnet.prefix_len()))
+        .with_address6(address6, subnet6)
+        .with_gateway(config.address.map(|_| network.gateway))
+        .with_config(config)
+        .with_names(&config.aliases, names)
+}
+
+fn task_binding(port: &PortConfig) -> PortBinding {
+    PortBinding {
+        host_ip: if port.host_ip.is_empty() { "0.0.0.0".to_owned() } else { port.host_ip.clone() },
+        published: port.published,
+        target: port.target,
+        protocol: port::protocol_name(port.protocol()),
+    }
+}
+
+fn standalone_binding(port: &HostPort) -> PortBinding {
+    PortBinding {
+        host_ip: port.host_ip.map_or_else(|| "0.0.0.0".to_owned(), |ip| ip.to_string()),
+        published: port.published.into(),
+        target: port.target.into(),
+        protocol: port.protocol.name(),
+    }
+}
+
+/// `HostConfig.NetworkMode` of a container whose client has not given one.
+pub fn default_network_mode(container: &ContainerState) -> &'static str {
+    match container.spec().network {
+        NetworkMode::Host => "host",
+        NetworkMode::None if container.owner() == Owner::Task => "none",
+        _ if container.owner() == Owner::User => "bridge",
+        _ => "default",
+    }
+}

@@ -1,0 +1,282 @@
+//! What a container uses, and its processes.
+
+use std::convert::Infallible;
+use std::process::Output;
+use std::time::{Duration, SystemTime};
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Json, Response};
+use futures::stream;
+use serde_json::{Value, json};
+use swarm_api::time::timestamp;
+use swarm_docker_types::ObjectBuilder;
+use swarm_docker_types::time::rfc3339_or_zero;
+use swarm_engine::cgroup::usage::{DiskUsage, Usage};
+use swarm_engine::{ContainerState, Phase, Traffic};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use super::find;
+use crate::api::Api;
+use crate::error::{Error, Result};
+use crate::query::Query;
+
+/// Between two answers of a stream; clients compute rates from it.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// What `ps` may take on a busy host.
+const PS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A user that nobody is. As one, `ps` cannot read the environment of processes, whatever it is asked for: that may have secrets,
+/// and clients that may only look ask too.
+const UNUSED_UID: u32 = u32::MAX - 1;
+/// The kernel counts the host's CPU time in hundredths of a second.
+const NANOS_PER_TICK: u64 = 10_000_000;
+
+/// `GET /containers/{id}/stats`
+pub async fn stats(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<Response> {
+    let container = find(&api, &id)?;
+    let is_stream = query.get("stream").is_empty() || query.flag("stream");
+    let first = Sample::default();
+    if !is_stream {
+        let first =
+            if query.flag("one-shot") { first } else { take_baseline(&api, &container).await? };
+        let current = Sample::take(&api, &container).await?;
+        return Ok(Json(current.to_json(&container, &first)).into_response());
+    }
+    let samples =
+        stream::unfold((api, container, first), |(api, container, previous)| async move {
+            if previous.taken_at.is_some() {
+                sleep(SAMPLE_INTERVAL).await;
+            }
+            // It may be removed meanwhile.
+            let container = find(&api, &container.id).ok()?;
+            let current = Sample::take(&api, &container).await.ok()?;
+            let line = Bytes::from(format!("{}\n", current.to_json(&container, &previous)));
+            Some((Ok::<_, Infallible>(line), (api, container, current)))
+        });
+    Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(samples)).into_response())
+}
+
+/// A first sample, and the time until the next one. Of a container that does not run there is nothing to wait for.
+async fn take_baseline(api: &Api, container: &ContainerState) -> Result<Sample> {
+    let first = Sample::take(api, container).await?;
+    if container.phase == Phase::Running {
+        sleep(SAMPLE_INTERVAL).await;
+    }
+    Ok(first)
+}
+
+/// What was used at one moment.
+#[derive(Default)]
+struct Sample {
+    taken_at: Option<SystemTime>,
+    usage: Usage,
+    traffic: Vec<(String, Traffic)>,
+    /// CPU time of the whole host, nanoseconds.
+    host_cpu: u64,
+    /// Bytes of the whole host.
+    host_memory: Option<u64>,
+}
+
+impl Sample {
+    async fn take(api: &Api, container: &ContainerState) -> Result<Self> {
+        if container.phase != Phase::Running {
+            return Ok(Self::default());
+        }
+        let usage = api.engine().usage(&container.id).await?;
+        let traffic = api.engine().traffic(&container.id).await?;
+        let traffic = traffic.into_iter().filter(|(name, _)| name != "lo").collect();
+        let read = async |path| tokio::fs::read_to_string(path).await.unwrap_or_default();
+        let host_cpu = parse_host_cpu(&read("/proc/stat").await);
+        let host_memory = parse_host_memory(&read("/proc/meminfo").await);
+        Ok(Self { taken_at: Some(SystemTime::now()), usage, traffic, host_cpu, host_memory })
+    }
+
+    fn to_json(&self, container: &ContainerState, previous: &Self) -> Value {
+        let time = |instant: Option<SystemTime>| rfc3339_or_zero(instant.map(timestamp).as_ref());
+        let usage = &self.usage;
+        let limit = container.spec().resources.memory.or(usage.memory_limit).or(self.host_memory);
+        let memory = ObjectBuilder::default()
+            .opt("usage", usage.memory)
+            .opt("stats", json!(usage.memory_stats))
+            .opt("limit", limit);
+        let pids =
+            ObjectBuilder::default().opt("current", usage.pids).opt("limit", usage.pids_limit);
+        let networks =
+            self.traffic.iter().map(|(name, traffic)| (name.clone(), network_stats(traffic)));
+        ObjectBuilder::default()
+            .set("id", container.id.as_str())
+            .set("name", format!("/{}", container.name))
+            .set("read", time(self.taken_at))
+            .set("preread", time(previous.taken_at))
+            .set("num_procs", 0)
+            .set("storage_stats", json!({}))
+            .set("pids_stats", pids.build())
+            .set("blkio_stats", blkio_stats(&usage.disks))
+            .set("cpu_stats", self.cpu())
+            .set("precpu_stats", previous.cpu())
+            .set("memory_stats", memory.build())
+            .opt("networks", Value::Object(networks.collect()))
+            .build()
+    }
+
+    fn cpu(&self) -> Value {
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let cpus = std::thread::available_parallelism().map_or(1, |cpus| cpus.get());
+        ObjectBuilder::default()
+            .set(
+                "cpu_usage",
+                json!({
+                    "total_usage": nanos(self.usage.cpu),
+                    "usage_in_kernelmode": nanos(self.usage.cpu_system),
+                    "usage_in_usermode": nanos(self.usage.cpu_user),
+                }),
+            )
+            .opt("system_cpu_usage", self.host_cpu)
+            .opt("online_cpus", if self.taken_at.is_some() { cpus } else { 0 })
+            .set(
+                "throttling_data",
+                json!({"periods": 0, "throttled_periods": 0, "throttled_time": 0}),
+            )
+            .build()
+    }
+}
+
+/// The first line has the time of all CPUs: of users, nice ones, the kernel, idle and more.
+fn parse_host_cpu(stat: &str) -> u64 {
+    let line = stat.lines().next().unwrap_or_default();
+    let numbers = line.split_whitespace().skip(1).take(8);
+    numbers.filter_map(|n| n.parse::<u64>().ok()).sum::<u64>() * NANOS_PER_TICK
+}
+
+/// `MemTotal:  1024 kB` is the first line.
+fn parse_host_memory(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().next()?.strip_prefix("MemTotal:")?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
+fn network_stats(traffic: &Traffic) -> Value {
+    let (received, sent) = (&traffic.received, &traffic.sent);
+    json!({
+        "rx_bytes": received.bytes,
+        "rx_packets": received.packets,
+        "rx_errors": received.errors,
+        "rx_dropped": received.dropped,
+        "tx_bytes": sent.bytes,
+        "tx_packets": sent.packets,
+        "tx_errors": sent.errors,
+        "tx_dropped": sent.dropped,
+    })
+}
+
+fn blkio_stats(disks: &[DiskUsage]) -> Value {
+    let entry = |disk: &DiskUsage, op: &str, value: u64| {
+        let (major, minor) = (disk.major, disk.minor);
+        json!({"major": major, "minor": minor, "op": op, "value": value})
+    };
+    let entries = |disk| [entry(disk, "read", disk.read), entry(disk, "write", disk.written)];
+    let bytes: Vec<Value> = disks.iter().flat_map(entries).collect();
+    json!({
+        "io_service_bytes_recursive": Some(bytes).filter(|bytes| !bytes.is_empty()),
+        "io_serviced_recursive": null,
+        "io_queue_recursive": null,
+        "io_service_time_recursive": null,
+        "io_wait_time_recursive": null,
+        "io_merged_recursive": null,
+        "io_time_recursive": null,
+        "sectors_recursive": null,
+    })
+}
+
+/// `GET /containers/{id}/top`: what the host's `ps` says of the container's processes.
+pub async fn top(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    query: Query,
+) -> Result<Json<Value>> {
+    let container = find(&api, &id)?;
+    api.check_details(&container)?;
+    if container.phase != Phase::Running {
+        let message = format!("container {} is not running", container.id);
+        return Err(Error::new(axum::http::StatusCode::CONFLICT, message));
+    }
+    let processes = api.engine().processes(&container.id).await?;
+    let args = match query.get("ps_args") {
+        "" => "-ef",
+        args => args,
+    };
+    // Rows are selected by the column titled PID, so renaming another column would reveal processes outside the container.
+    if api.is_restricted() && args.contains('=') {
+        let message = "only admins can rename columns in ps_args";
+        return Err(Error::new(axum::http::StatusCode::FORBIDDEN, message));
+    }
+    let failed = |reason: &str| {
+        let message = format!("ps {args} failed: {reason}");
+        Error::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, message)
+    };
+    let pid_list = processes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let mut output = ps(args, Some(&pid_list)).await.map_err(|reason| failed(&reason))?;
+    if !output.status.success() {
+        // Some of its options cannot be used with a list of processes.
+        output = ps(args, None).await.map_err(|reason| failed(&reason))?;
+    }
+    if !output.status.success() {
+        // Its first line is the reason. The others tell how it is used.
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let reason = stderr.trim().lines().next().unwrap_or_default();
+        return Err(failed(reason.trim_start_matches("error: ")));
+    }
+    let text = String::from_utf8_lossy(&output.stdout);
+    parse_ps_output(&text, &processes).map(Json).ok_or_else(|| failed("it shows no column PID"))
+}
+
+/// Runs `ps`, which shows the processes that its arguments are about, or those in this list.
+async fn ps(args: &str, processes: Option<&str>) -> Result<Output, String> {
+    let mut ps = Command::new("ps");
+    ps.args(args.split_whitespace()).args(processes.map(|list| format!("-q{list}")));
+    ps.uid(UNUSED_UID).gid(UNUSED_UID).kill_on_drop(true);
+    let output = timeout(PS_TIMEOUT, ps.output()).await;
+    output.map_err(|_| "it takes too long".to_owned())?.map_err(|error| error.to_string())
+}
+
+/// The lines of `ps` about `processes`, in its columns. The last one may have spaces.
+fn parse_ps_output(text: &str, processes: &[i32]) -> Option<Value> {
+    let mut lines = text.lines();
+    let titles: Vec<&str> = lines.next()?.split_whitespace().collect();
+    let pid = titles.iter().position(|title| *title == "PID")?;
+    let row = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let in_container = processes.contains(&fields.get(pid)?.parse().ok()?);
+        let (columns, rest) = fields.split_at_checked(titles.len() - 1)?;
+        let last = [rest.join(" ")];
+        let row = columns.iter().map(|field| (*field).to_owned()).chain(last);
+        in_container.then(|| row.collect::<Vec<String>>())
+    };
+    let rows: Vec<_> = lines.filter_map(row).collect();
+    Some(json!({"Titles": titles, "Processes": rows}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn top_lists_only_container_processes() {
+        let ps = "UID  PID CMD\nroot 1 init\nroot 20 sh -c x\nroot 201 sleep 1\n";
+        let table = parse_ps_output(ps, &[20]).unwrap();
+        assert_eq!(table["Titles"], json!(["UID", "PID", "CMD"]));
+        assert_eq!(table["Processes"], json!([["root", "20", "sh -c x"]]));
+        assert_eq!(parse_ps_output("A B\n1 2\n", &[1]), None);
+    }
+
+    #[test]
+    fn parses_host_cpu_time_and_memory() {
+        assert_eq!(parse_host_cpu("cpu  1 2 3 4 5 6 7 8 9 9\ncpu0 1\n"), 36 * NANOS_PER_TICK);
+        assert_eq!(parse_host_memory("MemTotal:       2 kB\nMemFree: 1 kB\n"), Some(2048));
+    }
+}

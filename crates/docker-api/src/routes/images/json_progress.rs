@@ -1,0 +1,152 @@
+//! What takes a while tells how it goes on: an answer of JSON objects, one on each line. What fails before the first line has a
+//! status of its own. What fails later is the last line.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Extension;
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use swarm_api::size::format_decimal;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::api::Api;
+use crate::audit::StreamStatus;
+use crate::error::{Error, Result};
+
+/// Lines that wait for a slow client. It misses further ones about progress, and no others.
+const QUEUE_SIZE: usize = 1024;
+/// Time between two lines about how far the same part is.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// Letters of a bar.
+const BAR_WIDTH: u64 = 50;
+
+enum Message {
+    Line(Bytes),
+    Failed(Error),
+}
+
+/// Where the work tells how it goes on. Clones are the same answer.
+#[derive(Clone)]
+pub struct ProgressWriter {
+    sender: mpsc::Sender<Message>,
+    /// When it was last told how far each part is.
+    last_update: Arc<Mutex<HashMap<String, Instant>>>,
+    status: StreamStatus,
+}
+
+impl ProgressWriter {
+    /// Sends the last line of a failed operation, whose response still has the status 200. `status` goes to the audit log.
+    pub async fn fail(&self, status: StatusCode, line: Value) {
+        self.status.set(status);
+        self.send(line).await;
+    }
+
+    /// Tells something that the client must get.
+    pub async fn send(&self, line: Value) {
+        // Fails only if the client has gone, and then the work ends too.
+        let _ = self.sender.send(Message::Line(encode_line(&line))).await;
+    }
+
+    /// Tells where a part of the work is, without waiting for the client.
+    pub fn report_status(&self, id: &str, status: &str) {
+        self.try_send(&json!({ "status": status, "progressDetail": {}, "id": id }));
+    }
+
+    /// Tells how far a part of the work is, but not too often. A `total` of 0 is not known.
+    pub fn report_progress(&self, id: &str, status: &str, current: u64, total: u64) {
+        let now = Instant::now();
+        let mut last_update = self.last_update.lock();
+        if last_update.get(id).is_some_and(|last| now.duration_since(*last) < PROGRESS_INTERVAL) {
+            return;
+        }
+        last_update.insert(id.to_owned(), now);
+        drop(last_update);
+        let detail = match total {
+            0 => json!({ "current": current }),
+            total => json!({ "current": current, "total": total }),
+        };
+        let bar = format_bar(current, total);
+        self.try_send(
+            &json!({ "status": status, "progressDetail": detail, "progress": bar, "id": id }),
+        );
+    }
+
+    fn try_send(&self, line: &Value) {
+        let _ = self.sender.try_send(Message::Line(encode_line(line)));
+    }
+}
+
+fn encode_line(line: &Value) -> Bytes {
+    format!("{line}\r\n").into()
+}
+
+/// `[=====>     ]  1.5MB/3MB`
+fn format_bar(current: u64, total: u64) -> String {
+    if total == 0 {
+        return format_decimal(current);
+    }
+    let filled = (current.min(total).saturating_mul(BAR_WIDTH) / total) as usize;
+    let (filled, padding) = ("=".repeat(filled), " ".repeat(BAR_WIDTH as usize - filled));
+    format!("[{filled}>{padding}]  {}/{}", format_decimal(current), format_decimal(total))
+}
+
+/// The line that tells of a failure.
+pub fn error_line(error: &Error) -> Value {
+    json!({ "errorDetail": { "message": error.message }, "error": error.message })
+}
+
+/// Answers with what `work` tells. The work ends with the answer, also if the client goes away.
+pub async fn respond<F>(api: &Api, operation: impl FnOnce(ProgressWriter) -> F) -> Result<Response>
+where
+    F: Future<Output = Result<()>> + Send + 'static,
+{
+    let (sender, mut receiver) = mpsc::channel(QUEUE_SIZE);
+    let status = StreamStatus::default();
+    let operation = operation(ProgressWriter {
+        sender: sender.clone(),
+        last_update: Arc::default(),
+        status: status.clone(),
+    });
+    let audited = Extension(status.clone());
+    let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        let result = operation.await;
+        status.set(result.as_ref().map_or_else(|error| error.status, |()| StatusCode::OK));
+        if let Err(error) = result {
+            let _ = sender.send(Message::Failed(error)).await;
+        }
+    }));
+    let first = match receiver.recv().await {
+        Some(Message::Failed(error)) => return Err(error),
+        first => first,
+    };
+    let rest = stream::unfold((receiver, task), |(mut receiver, task)| async move {
+        receiver.recv().await.map(|next| (next, (receiver, task)))
+    });
+    let lines = stream::iter(first).chain(rest).map(|message| match message {
+        Message::Line(line) => line,
+        Message::Failed(error) => encode_line(&error_line(&error)),
+    });
+    Ok(([(CONTENT_TYPE, "application/json")], audited, api.stream(lines)).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_bar_is_proportional() {
+        let half = format_bar(1_500_000, 3_000_000);
+        let arrow = format!("[{}>{}]", "=".repeat(25), " ".repeat(25));
+        assert_eq!(half, format!("{arrow}  1.5MB/3MB"));
+        assert_eq!(format_bar(9, 3).matches('=').count(), 50);
+        assert_eq!(format_bar(1000, 0), "1kB");
+    }
+}

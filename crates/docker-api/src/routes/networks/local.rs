@@ -1,0 +1,84 @@
+//! The networks of this node alone: those that its users have made, and those that every node has.
+
+use std::net::IpAddr;
+
+use serde_json::{Map, Value, json};
+use swarm_api::object::Stored;
+use swarm_api::time::from_nanos;
+use swarm_api::{Annotations, IpamConfig, Meta, Network, NetworkSpec};
+use swarm_standalone::network::Network as LocalNetwork;
+
+use super::predefined;
+use crate::api::Api;
+use crate::routes::containers::mac_from_ip;
+
+/// All of them.
+pub fn all(api: &Api) -> Vec<Network> {
+    let existing = api.containers().networks();
+    let mut networks: Vec<Network> = predefined::all();
+    // The default network is made when it is needed first.
+    networks.retain(|builtin| !existing.iter().any(|local| local.name == builtin.name()));
+    networks.extend(existing.iter().map(to_api_network));
+    networks
+}
+
+/// The one that is meant, by its name, its id, or how that begins.
+pub fn find(api: &Api, reference: &str) -> Option<Network> {
+    let existing = api.containers().network(reference).ok();
+    existing.as_ref().map(to_api_network).or_else(|| predefined::find(reference))
+}
+
+fn to_api_network(local: &LocalNetwork) -> Network {
+    let string_map =
+        |key: &str| serde_json::from_value(local.request[key].clone()).unwrap_or_default();
+    let ipam = IpamConfig {
+        subnet: local.subnet.to_string(),
+        ip_range: local.range.map(|range| range.to_string()).unwrap_or_default(),
+        gateway: String::new(),
+        reserved: string_map("Reserved"),
+    };
+    let spec = NetworkSpec {
+        annotations: Some(Annotations { name: local.name.clone(), labels: string_map("Labels") }),
+        driver: "bridge".to_owned(),
+        driver_opts: string_map("Options"),
+        internal: local.is_internal,
+        attachable: local.request["Attachable"] == true,
+        ipv6: local.subnet6.is_some(),
+        ipam: vec![ipam],
+        ..NetworkSpec::default()
+    };
+    let created_at = from_nanos(i64::try_from(local.created_at).unwrap_or(i64::MAX));
+    Network {
+        id: local.id.clone(),
+        meta: Some(Meta { created_at: Some(created_at), ..Meta::default() }),
+        spec: Some(spec),
+        subnet: local.subnet.to_string(),
+        gateway: local.gateway.to_string(),
+        subnet6: local.subnet6.map(|subnet| subnet.to_string()).unwrap_or_default(),
+        ..Network::default()
+    }
+}
+
+/// `Containers` of a network: those of users that are in it now, by their ids.
+pub fn members(api: &Api, network: &Network) -> Map<String, Value> {
+    let (subnets, subnet6) = (network.subnets(), network.ipv6_subnet());
+    let mut members = Map::new();
+    for (container, endpoint) in api.containers().members(&network.id) {
+        let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
+        let subnet = subnets.iter().find(|subnet| subnet.contains(&address));
+        let prefix = subnet.map_or(32, |subnet| subnet.prefix_len());
+        let address6 = subnet6.map(|subnet| {
+            let address = swarm_api::subnet::derive_ipv6(subnet, address);
+            format!("{}/{}", IpAddr::V6(address), subnet.prefix_len())
+        });
+        let member = json!({
+            "Name": container.name,
+            "EndpointID": container.id,
+            "MacAddress": mac_from_ip(address),
+            "IPv4Address": format!("{address}/{prefix}"),
+            "IPv6Address": address6.unwrap_or_default(),
+        });
+        members.insert(container.id, member);
+    }
+    members
+}

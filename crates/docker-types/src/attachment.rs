@@ -1,0 +1,117 @@
+//! What services and tasks show of the networks that they are in. They are stored with bare addresses and ids of networks;
+//! Docker shows addresses with the length of their prefix, and a task's networks whole.
+
+use std::collections::HashMap;
+
+use ipnet::Ipv4Net;
+use serde_json::{Value, json};
+use swarm_api::{Network, NetworkAttachment, VirtualIp};
+
+use crate::{ObjectBuilder, map, object_header};
+
+/// Networks by id, ready to be shown many times.
+#[derive(Debug, Default)]
+pub struct Networks(HashMap<String, NetworkEntry>);
+
+#[derive(Debug)]
+struct NetworkEntry {
+    subnets: Vec<Ipv4Net>,
+    json: Value,
+}
+
+impl Networks {
+    /// Of these.
+    pub fn new(networks: &[Network]) -> Self {
+        let to_entry = |network: &Network| {
+            let entry =
+                NetworkEntry { subnets: network.subnets(), json: embedded_network(network) };
+            (network.id.clone(), entry)
+        };
+        Self(networks.iter().map(to_entry).collect())
+    }
+
+    /// A service's address in a network. One whose network is unknown, because it was just removed, is nobody's.
+    pub(crate) fn virtual_ip(&self, ip: &VirtualIp) -> Option<Value> {
+        let address = self.0.get(&ip.network_id)?.with_prefix(&ip.address)?;
+        Some(json!({"NetworkID": ip.network_id, "Addr": address}))
+    }
+
+    /// A task's part in a network.
+    pub(crate) fn attachment(&self, attachment: &NetworkAttachment) -> Option<Value> {
+        let entry = self.0.get(&attachment.network_id)?;
+        let addresses: Vec<String> = entry.with_prefix(&attachment.address).into_iter().collect();
+        let object = ObjectBuilder::default()
+            .set("Network", entry.json.clone())
+            .opt("Aliases", attachment.aliases.clone())
+            .opt("Addresses", addresses);
+        Some(object.build())
+    }
+}
+
+impl NetworkEntry {
+    fn with_prefix(&self, address: &str) -> Option<String> {
+        let address: std::net::Ipv4Addr = address.parse().ok()?;
+        let subnet = self.subnets.iter().find(|subnet| subnet.contains(&address))?;
+        Some(format!("{address}/{}", subnet.prefix_len()))
+    }
+}
+
+/// A network as a task's attachment has it, which is not how a list of networks does.
+fn embedded_network(network: &Network) -> Value {
+    let spec = network.spec.clone().unwrap_or_default();
+    let annotations = spec.annotations.unwrap_or_default();
+    let driver = spec.driver.as_str();
+    let spec = ObjectBuilder::default()
+        .set("Name", annotations.name)
+        .set("Labels", map(&annotations.labels))
+        .set("DriverConfiguration", ObjectBuilder::default().opt("Name", driver).build())
+        .opt("IPv6Enabled", spec.ipv6)
+        .opt("Internal", spec.internal)
+        .opt("Attachable", spec.attachable)
+        .opt("Ingress", spec.ingress)
+        .set("IPAMOptions", json!({"Driver": {"Name": "default"}}))
+        .set("Scope", "swarm")
+        .build();
+    let subnet = |(index, subnet): (usize, Ipv4Net)| {
+        let gateway = if index == 0 { network.gateway.as_str() } else { "" };
+        ObjectBuilder::default().set("Subnet", subnet.to_string()).opt("Gateway", gateway).build()
+    };
+    let subnets: Vec<Value> = network.subnets().into_iter().enumerate().map(subnet).collect();
+    object_header(&network.id, network.meta.as_ref())
+        .set("Spec", spec)
+        .set("DriverState", json!({"Name": driver}))
+        .set("IPAMOptions", json!({"Driver": {"Name": "default"}, "Configs": subnets}))
+        .build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_use_prefix_of_containing_subnet() {
+        let network = Network {
+            id: "n1".into(),
+            subnet: "10.0.1.0/24".into(),
+            gateway: "10.0.1.1".into(),
+            extra_subnets: vec!["10.9.0.0/16".into()],
+            ..Network::default()
+        };
+        let networks = Networks::new(&[network]);
+        let ip = |network_id: &str, address: &str| {
+            networks
+                .virtual_ip(&VirtualIp { network_id: network_id.into(), address: address.into() })
+        };
+        assert_eq!(ip("n1", "10.0.1.7").unwrap()["Addr"], "10.0.1.7/24");
+        assert_eq!(ip("n1", "10.9.1.7").unwrap()["Addr"], "10.9.1.7/16");
+        assert_eq!((ip("n2", "10.0.1.7"), ip("n1", "")), (None, None));
+        let attachment = NetworkAttachment {
+            network_id: "n1".into(),
+            address: "10.0.1.8".into(),
+            ..NetworkAttachment::default()
+        };
+        let actual = networks.attachment(&attachment).unwrap();
+        assert_eq!(actual["Addresses"], json!(["10.0.1.8/24"]));
+        assert_eq!(actual["Network"]["IPAMOptions"]["Configs"][1]["Subnet"], "10.9.0.0/16");
+    }
+}

@@ -1,0 +1,19 @@
+//! A config as JSON; its data in base 64, as Docker has it.
+
+use serde_json::Value;
+use swarm_api::Config;
+
+use crate::{ObjectBuilder, base64, map, object_header, templating};
+
+/// `config inspect`.
+pub fn config(config: &Config) -> Value {
+    let spec = config.spec.clone().unwrap_or_default();
+    let annotations = spec.annotations.unwrap_or_default();
+    let spec = ObjectBuilder::default()
+        .set("Name", annotations.name)
+        .set("Labels", map(&annotations.labels))
+        .set("Data", base64(&spec.data))
+        .opt("Templating", templating(&spec.template_driver))
+        .build();
+    object_header(&config.id, config.meta.as_ref()).set("Spec", spec).build()
+}

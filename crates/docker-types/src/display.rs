@@ -1,0 +1,172 @@
+//! What tables and pages say of tasks and services, in the words of Docker's commands.
+
+use std::time::{Duration, SystemTime};
+
+use swarm_api::image::ImageRef;
+use swarm_api::{PortConfig, PublishMode, Service, Task, TaskState};
+
+use crate::task::state;
+use crate::time::human_duration;
+
+/// The image as users wrote it: `name:tag`.
+pub fn without_digest(image: &str) -> String {
+    match ImageRef::parse(image) {
+        Ok(parsed) if parsed.tag.is_some() => ImageRef { digest: None, ..parsed }.familiar(),
+        _ => image.to_owned(),
+    }
+}
+
+/// Why the task is not running; empty when it is, or when it ended as it should.
+pub fn reason(task: &Task) -> &str {
+    let Some(status) = &task.status else { return "" };
+    if !status.err.is_empty() {
+        return &status.err;
+    }
+    match status.state() {
+        TaskState::Pending | TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => {
+            &status.message
+        }
+        // The message of other tasks only repeats their state.
+        _ => "",
+    }
+}
+
+/// Like [`reason`], and for a starting task what it waits for.
+pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
+    if !task.eviction_reason.is_empty() && task.desired_state() >= TaskState::Shutdown {
+        return task.eviction_reason.clone();
+    }
+    let status_reason = reason(task);
+    if !status_reason.is_empty() || task.is_terminal() || task.state() == TaskState::Running {
+        return status_reason.to_owned();
+    }
+    if task.desired_state() == TaskState::Ready {
+        let due = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
+        let remaining = due.saturating_sub(swarm_api::time::unix_nanos(now));
+        let failures = match task.consecutive_failures {
+            0 | 1 => String::new(),
+            n => format!(", after {n} failures in a row"),
+        };
+        return match u64::try_from(remaining) {
+            Ok(remaining @ 1..) => {
+                format!(
+                    "starts in {}{failures}",
+                    human_duration(Duration::from_nanos(remaining)).to_lowercase()
+                )
+            }
+            _ => "waits for the task before it to stop".to_owned(),
+        };
+    }
+    // The message is useful only if it says more than the state.
+    let message = task.status.as_ref().map_or("", |s| s.message.as_str());
+    let is_starting = matches!(task.state(), TaskState::Preparing | TaskState::Starting);
+    if is_starting && message != state(task.state()) { message.to_owned() } else { String::new() }
+}
+
+/// Capitalises a word.
+pub fn capitalize(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().map_or_else(String::new, |c| c.to_uppercase().chain(chars).collect())
+}
+
+/// The mode of a service, such as `replicated job`.
+pub fn mode(service: &Service) -> String {
+    service.mode_name().replace('-', " ")
+}
+
+/// Ports that are bound on the task's node: `*:8080->80/tcp`.
+pub fn host_ports(task: &Task) -> String {
+    let ports = task.status.as_ref().map_or(&[][..], |s| &s.host_ports);
+    let parts: Vec<String> = ports
+        .iter()
+        .filter(|p| p.mode() == PublishMode::Host)
+        .map(|p| {
+            let host = if p.host_ip.is_empty() { "*" } else { &p.host_ip };
+            let protocol = swarm_api::port::protocol_name(p.protocol());
+            format!("{host}:{}->{}/{protocol}", p.published, p.target)
+        })
+        .collect();
+    parts.join(",")
+}
+
+/// Ports that are published on every node, with neighbours combined to ranges: `*:80-81->80-81/tcp`.
+pub fn ports(ports: &[PortConfig]) -> String {
+    let mut ingress: Vec<&PortConfig> =
+        ports.iter().filter(|p| p.is_ingress() && p.published != 0).collect();
+    ingress.sort_by_key(|p| (p.protocol, &p.host_ip, p.published));
+    let mut ranges: Vec<(&PortConfig, u32)> = Vec::new();
+    for port in ingress {
+        match ranges.last_mut() {
+            Some((first, length))
+                if (first.protocol, &first.host_ip) == (port.protocol, &port.host_ip)
+                    && first.published + *length == port.published
+                    && first.target + *length == port.target =>
+            {
+                *length += 1;
+            }
+            _ => ranges.push((port, 1)),
+        }
+    }
+    let parts: Vec<String> =
+        ranges.into_iter().map(|(first, length)| format_range(first, length)).collect();
+    parts.join(", ")
+}
+
+fn format_range(first: &PortConfig, length: u32) -> String {
+    let protocol = swarm_api::port::protocol_name(first.protocol());
+    let span = |start: u32| match length {
+        1 => start.to_string(),
+        _ => format!("{start}-{}", start + length - 1),
+    };
+    let address = if first.host_ip.is_empty() { "*" } else { &first.host_ip };
+    format!("{address}:{}->{}/{protocol}", span(first.published), span(first.target))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_types::Timestamp;
+    use swarm_api::TaskStatus;
+
+    use super::*;
+
+    fn task(state: TaskState, message: &str) -> Task {
+        let status =
+            TaskStatus { state: state.into(), message: message.into(), ..TaskStatus::default() };
+        let desired_state = TaskState::Running.into();
+        Task { status: Some(status), desired_state, ..Task::default() }
+    }
+
+    #[test]
+    fn waiting_reason_explains_pending_start() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(400);
+        let mut waiting = task(TaskState::Ready, "prepared");
+        waiting.desired_state = TaskState::Ready.into();
+        assert_eq!(waiting_reason(&waiting, now), "waits for the task before it to stop");
+        waiting.start_after = Some(Timestamp { seconds: 408, nanos: 0 });
+        assert_eq!(waiting_reason(&waiting, now), "starts in 8 seconds");
+        let preparing = |message| task(TaskState::Preparing, message);
+        assert_eq!(waiting_reason(&preparing("preparing"), now), "");
+        assert_eq!(
+            waiting_reason(&preparing("no node has the image yet"), now),
+            "no node has the image yet"
+        );
+    }
+
+    #[test]
+    fn strips_digest_from_image() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        assert_eq!(without_digest(&format!("nginx:1@{digest}")), "nginx:1");
+        assert_eq!(without_digest("web"), "web:latest");
+    }
+
+    #[test]
+    fn merges_consecutive_ports_into_ranges() {
+        let mut list = swarm_api::port::parse_short("80-81:80-81").unwrap();
+        list.extend(swarm_api::port::parse_short("53:53/udp").unwrap());
+        list.extend(swarm_api::port::parse_short("8080:80").unwrap());
+        list.extend(swarm_api::port::parse("published=9,target=9,mode=host").unwrap());
+        list.extend(swarm_api::port::parse_short("127.0.0.1:82:82").unwrap());
+        let expected = "*:80-81->80-81/tcp, *:8080->80/tcp, 127.0.0.1:82->82/tcp, *:53->53/udp";
+        assert_eq!(ports(&list), expected);
+    }
+}

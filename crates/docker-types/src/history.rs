@@ -1,0 +1,59 @@
+//! The versions of a service, and what each of them changed.
+
+use prost_types::Timestamp;
+use serde_json::Value;
+use swarm_api::{Service, ServiceSpec};
+
+use crate::spec;
+
+/// A spec that a service has or had.
+#[derive(Debug)]
+pub struct Version<'a> {
+    pub number: u64,
+    pub spec: &'a ServiceSpec,
+    /// Not known of the oldest one that is kept, unless it is the first.
+    pub since: Option<Timestamp>,
+    /// Names of the settings that differ from the version before, as `service inspect` shows them.
+    pub changed: Vec<String>,
+}
+
+/// All versions that are kept, the present one first.
+pub fn versions(service: &Service) -> Vec<Version<'_>> {
+    let first = service.meta.as_ref().and_then(|m| m.created_at);
+    let mut since =
+        if service.history.first().is_none_or(|r| r.number == 1) { first } else { None };
+    let mut previous: Option<&ServiceSpec> = None;
+    let mut versions = Vec::new();
+    let current = service.history.last().map_or(1, |r| r.number + 1);
+    let earlier = service.history.iter().map(|r| (r.number, r.spec.as_ref(), r.replaced_at));
+    for (number, spec, replaced_at) in earlier.chain([(current, service.spec.as_ref(), None)]) {
+        let Some(spec) = spec else { continue };
+        let changed = previous.map(|previous| changed_fields(previous, spec)).unwrap_or_default();
+        versions.push(Version { number, spec, since, changed });
+        (since, previous) = (replaced_at, Some(spec));
+    }
+    versions.reverse();
+    versions
+}
+
+fn changed_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let mut names = Vec::new();
+    collect_changed_keys(&spec::service(before), &spec::service(after), &mut names);
+    // These change without a new version.
+    names.retain(|name| !matches!(name.as_str(), "Replicas" | "ForceUpdate"));
+    names
+}
+
+fn collect_changed_keys(before: &Value, after: &Value, names: &mut Vec<String>) {
+    let (Value::Object(before), Value::Object(after)) = (before, after) else { return };
+    let keys = before.keys().chain(after.keys().filter(|key| !before.contains_key(*key)));
+    for key in keys {
+        match (before.get(key), after.get(key)) {
+            (a, b) if a == b => {}
+            (Some(a @ Value::Object(_)), Some(b @ Value::Object(_))) => {
+                collect_changed_keys(a, b, names)
+            }
+            _ => names.push(key.clone()),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What is in a network, on all nodes: its nodes, services and tasks, and what nodes found of the ways between them.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+use swarm_api::object::Stored;
+use swarm_api::{Driver, Network, NetworkDiagnosis, Node, PortConfig, Service, Task, TunnelState};
+
+use super::{container_id, ipv6_address};
+use crate::time::rfc3339;
+use crate::{ObjectBuilder, list};
+
+/// All that is in the network.
+pub struct Members<'a> {
+    /// All nodes.
+    pub nodes: &'a [Node],
+    /// All services.
+    pub services: &'a [Service],
+    /// All tasks.
+    pub tasks: &'a [Task],
+    /// What nodes found last.
+    pub diagnoses: &'a [NetworkDiagnosis],
+}
+
+/// `network inspect --verbose`: with the nodes and services in it.
+pub fn verbose(network: &Network, members: &Members<'_>) -> Value {
+    let mut object = super::network(network);
+    if let Value::Object(fields) = &mut object {
+        fields.insert("Peers".into(), peers(network, members.nodes));
+        if network.driver() == Driver::Overlay {
+            fields.insert("MTU".into(), mtu(network, members.nodes));
+            fields.insert("Ways".into(), paths(network, members));
+        }
+        fields.insert("Services".into(), services(network, members));
+    }
+    object
+}
+
+/// The nodes that are in the network.
+pub fn peers(network: &Network, nodes: &[Node]) -> Value {
+    let mut peers = Vec::new();
+    for node in nodes {
+        let attachment = node.attachments.iter().find(|a| a.network_id == network.id);
+        let Some(attachment) = attachment else { continue };
+        let description = node.description.clone().unwrap_or_default();
+        peers.push(
+            ObjectBuilder::default()
+                .set("Name", node.hostname())
+                .set("ID", node.id.as_str())
+                .set("IP", description.data_path_addr)
+                .opt("Address", attachment.address.as_str())
+                .opt("Address6", ipv6_address(network, &attachment.address))
+                .opt("MTU", description.data_path_mtu)
+                .build(),
+        );
+    }
+    peers.into()
+}
+
+/// What the nodes found when they tried their ways to one another.
+fn paths(network: &Network, members: &Members<'_>) -> Value {
+    let host = |id: &str| {
+        let node = members.nodes.iter().find(|n| n.id == id);
+        node.map_or_else(|| id.to_owned(), |n| n.hostname().to_owned())
+    };
+    let mut entries = Vec::new();
+    for diagnosis in members.diagnoses.iter().filter(|e| e.network_id == network.id) {
+        let from = ObjectBuilder::default().set("From", host(&diagnosis.node_id));
+        let Some(probe_result) = &diagnosis.probe_result else {
+            entries.push(from.set("Error", diagnosis.error.as_str()).build());
+            continue;
+        };
+        for path in &probe_result.paths {
+            let arrived = path.rtt.is_some();
+            let mut doc = ObjectBuilder::default()
+                .set("From", host(&diagnosis.node_id))
+                .set("To", host(&path.node_id))
+                .set("TriedAt", rfc3339(probe_result.probed_at.as_ref()))
+                .set("CanaryArrived", arrived)
+                .set("ReadableOnTheWire", probe_result.plaintext_packets > 0)
+                .set("ForgedFrameAccepted", path.accepts_spoofed)
+                .set("LargestPacket", path.path_mtu);
+            if let Some(tunnel) = &path.tunnel {
+                doc = doc.set("Tunnel", self::tunnel(tunnel));
+            }
+            entries.push(doc.build());
+        }
+    }
+    entries.into()
+}
+
+fn tunnel(tunnel: &TunnelState) -> Value {
+    let since = tunnel.since_handshake.as_ref();
+    ObjectBuilder::default()
+        .set("Endpoint", tunnel.endpoint.as_str())
+        .set("SecondsSinceHandshake", since.map(|age| age.seconds))
+        .set("BytesSent", tunnel.sent_bytes)
+        .set("BytesReceived", tunnel.received_bytes)
+        .build()
+}
+
+/// What the underlays of the network's nodes leave for containers. A route that carries less than the link it leaves by is
+/// the node's own knowledge, and not in it.
+fn mtu(network: &Network, nodes: &[Node]) -> Value {
+    let requested = network.spec.as_ref().map(|s| &s.driver_opts);
+    let requested =
+        requested.and_then(|o| o.get("mtu").or_else(|| o.get("com.docker.network.driver.mtu")));
+    let is_attached = |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);
+    let underlays = nodes.iter().filter(is_attached).filter_map(|node| {
+        let mtu = node.description.as_ref()?.data_path_mtu;
+        (mtu > 0).then(|| (mtu, node.hostname()))
+    });
+    let doc = ObjectBuilder::default().opt("Asked", requested.map_or("", String::as_str));
+    let Some((underlay, host)) = underlays.min() else { return doc.build() };
+    let (encapsulation, overhead) = network.spec.clone().unwrap_or_default().encapsulation();
+    let max_mtu = underlay.saturating_sub(overhead);
+    let container = requested.and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
+    doc.set("Underlay", underlay)
+        .set("NarrowestNode", host)
+        .set("Overhead", overhead)
+        .set("Container", container)
+        .set(
+            "Arithmetic",
+            format!(
+                "underlay {underlay} ({host}) - {encapsulation} {overhead} = {max_mtu} -> overlay \
+                 {container}"
+            ),
+        )
+        .build()
+}
+
+fn services(network: &Network, members: &Members<'_>) -> Value {
+    let mut entries = Map::new();
+    let hosts: BTreeMap<&str, &Node> = members.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
+    for service in members.services {
+        let endpoint = service.endpoint.clone().unwrap_or_default();
+        let vip = endpoint.virtual_ips.iter().find(|v| v.network_id == network.id);
+        let vip = vip.map_or("", |v| v.address.as_str());
+        let is_active_task = |task: &&Task| task.service_id == service.id && !task.is_terminal();
+        let tasks: Vec<Value> = members
+            .tasks
+            .iter()
+            .filter(is_active_task)
+            .filter_map(|task| task_entry(network, task, hosts.get(task.node_id.as_str()).copied()))
+            .collect();
+        if vip.is_empty() && tasks.is_empty() {
+            continue;
+        }
+        let ports = if network.is_ingress() { &endpoint.ports[..] } else { &[] };
+        let fields = ObjectBuilder::default()
+            .set("VIP", vip)
+            .opt("VIP6", ipv6_address(network, vip))
+            .set("Ports", list(ports, port))
+            // Docker's number of the address in the kernel's load balancer, which ours has none of.
+            .set("LocalLBIndex", 0)
+            .set("Tasks", tasks)
+            .build();
+        entries.insert(service.name().to_owned(), fields);
+    }
+    entries.into()
+}
+
+fn port(port: &PortConfig) -> Value {
+    format!("Target: {}, Publish: {}", port.target, port.published).into()
+}
+
+fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<Value> {
+    let attachment = task.networks.iter().find(|a| a.network_id == network.id)?;
+    let address = node.and_then(|n| n.description.as_ref()).map_or("", |d| &d.data_path_addr);
+    let object = ObjectBuilder::default()
+        .set("Name", task.full_name())
+        .set("EndpointID", container_id(task))
+        .set("EndpointIP", attachment.address.as_str())
+        .opt("EndpointIP6", ipv6_address(network, &attachment.address))
+        .opt("Aliases", attachment.aliases.clone())
+        .set("Node", node.map_or("", Node::hostname))
+        .set("State", task.state().as_str_name().to_lowercase())
+        .set("Info", json!({"Host IP": address}));
+    Some(object.build())
+}

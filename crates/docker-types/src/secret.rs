@@ -1,0 +1,18 @@
+//! A secret as JSON: never its data.
+
+use serde_json::Value;
+use swarm_api::Secret;
+
+use crate::{ObjectBuilder, map, object_header, templating};
+
+/// `secret inspect`.
+pub fn secret(secret: &Secret) -> Value {
+    let spec = secret.spec.clone().unwrap_or_default();
+    let annotations = spec.annotations.unwrap_or_default();
+    let spec = ObjectBuilder::default()
+        .set("Name", annotations.name)
+        .set("Labels", map(&annotations.labels))
+        .opt("Templating", templating(&spec.template_driver))
+        .build();
+    object_header(&secret.id, secret.meta.as_ref()).set("Spec", spec).build()
+}

@@ -1,0 +1,106 @@
+//! A service as JSON.
+
+use serde_json::{Value, json};
+use swarm_api::{
+    Endpoint, JobRun, JobStatus, RunState, ScaleEvent, Service, ServiceCounts, UpdateState,
+    UpdateStatus,
+};
+
+use crate::attachment::Networks;
+use crate::time::{rfc3339, rfc3339_or_zero};
+use crate::{ObjectBuilder, list, object_header, spec};
+
+/// Docker's name for an update's state; empty while there is none.
+pub fn update_state(state: UpdateState) -> &'static str {
+    match state {
+        UpdateState::UpdateNone => "",
+        UpdateState::Updating => "updating",
+        UpdateState::UpdatePaused => "paused",
+        UpdateState::UpdateCompleted => "completed",
+        UpdateState::RollbackStarted => "rollback_started",
+        UpdateState::RollbackPaused => "rollback_paused",
+        UpdateState::RollbackCompleted => "rollback_completed",
+    }
+}
+
+/// `service inspect`, and an element of the list of services.
+pub fn service(service: &Service, networks: &Networks) -> Value {
+    let endpoint = service.endpoint.as_ref().map(|e| endpoint(e, networks));
+    object_header(&service.id, service.meta.as_ref())
+        .set("Spec", service.spec.as_ref().map(spec::service).unwrap_or_default())
+        .some("PreviousSpec", service.previous_spec.as_ref().map(spec::service))
+        .set("Endpoint", endpoint.unwrap_or_else(|| json!({"Spec": {}})))
+        .some("UpdateStatus", service.update_status.as_ref().map(update))
+        .some("JobStatus", service.job_status.as_ref().map(job))
+        .opt("ScaleSteps", list(&service.scale_events, scale_event))
+        .build()
+}
+
+/// `ServiceStatus`, which elements of the list have if it is asked for.
+pub fn status(counts: &ServiceCounts) -> Value {
+    json!({
+        "RunningTasks": counts.running,
+        "DesiredTasks": counts.desired,
+        "CompletedTasks": counts.completed,
+    })
+}
+
+fn scale_event(scale_event: &ScaleEvent) -> Value {
+    json!({
+        "At": rfc3339(scale_event.timestamp.as_ref()),
+        "From": scale_event.from,
+        "To": scale_event.to,
+        "Reason": scale_event.reason,
+    })
+}
+
+/// Docker's two fields first.
+fn job(status: &JobStatus) -> Value {
+    let latest = status.runs.last();
+    ObjectBuilder::default()
+        .set("JobIteration", json!({"Index": latest.map_or(0, |run| run.iteration)}))
+        .set("LastExecution", rfc3339_or_zero(latest.and_then(|run| run.started_at.as_ref())))
+        .opt("NextExecution", rfc3339(status.next_run_at.as_ref()))
+        .opt("Runs", list(&status.runs, run))
+        .build()
+}
+
+fn run(run: &JobRun) -> Value {
+    ObjectBuilder::default()
+        .set("Iteration", run.iteration)
+        .set("State", run_state(run.state()))
+        .opt("StartedAt", rfc3339(run.started_at.as_ref()))
+        .opt("EndedAt", rfc3339(run.finished_at.as_ref()))
+        .opt("Message", run.message.as_str())
+        .opt("LeftOut", run.skipped)
+        .build()
+}
+
+/// `active`, `complete`, `failed` or `replaced`.
+pub fn run_state(state: RunState) -> &'static str {
+    match state {
+        RunState::Active => "active",
+        RunState::Complete => "complete",
+        RunState::Failed => "failed",
+        RunState::Replaced => "replaced",
+    }
+}
+
+fn endpoint(endpoint: &Endpoint, networks: &Networks) -> Value {
+    let addresses = endpoint.virtual_ips.iter().filter_map(|ip| networks.virtual_ip(ip));
+    let spec = endpoint.spec.as_ref().map(spec::endpoint);
+    ObjectBuilder::default()
+        .set("Spec", spec.unwrap_or_else(|| json!({})))
+        .opt("Ports", list(&endpoint.ports, spec::port))
+        .opt("VirtualIPs", addresses.collect::<Vec<_>>())
+        .build()
+}
+
+fn update(status: &UpdateStatus) -> Value {
+    ObjectBuilder::default()
+        .opt("State", update_state(status.state()))
+        .opt("StartedAt", rfc3339(status.started_at.as_ref()))
+        .opt("CompletedAt", rfc3339(status.completed_at.as_ref()))
+        .opt("Message", status.message.as_str())
+        .build()
+}

@@ -1,0 +1,106 @@
+//! A task as JSON.
+
+use serde_json::{Value, json};
+use swarm_api::{Task, TaskState, TaskStatus};
+
+use crate::attachment::Networks;
+use crate::time::rfc3339_or_zero;
+use crate::{ObjectBuilder, list, object_header, spec};
+
+/// `inspect` of a task, and an element of the list of tasks.
+pub fn task(task: &Task, networks: &Networks) -> Value {
+    let attachments = task.networks.iter().filter_map(|a| networks.attachment(a));
+    let spec = task.spec.as_deref().map(|spec| {
+        let mut spec = spec.clone();
+        spec.omit_defaults(task.job_iteration > 0);
+        spec::task(&spec)
+    });
+    let run = (task.job_iteration > 0).then(|| json!({"Index": task.job_iteration}));
+    object_header(&task.id, task.meta.as_ref())
+        .set("Labels", json!({}))
+        .set("Spec", spec.unwrap_or_default())
+        .opt("ServiceID", task.service_id.as_str())
+        .opt("Slot", task.slot)
+        .opt("NodeID", task.node_id.as_str())
+        .set("Status", status(task.status.as_ref()))
+        .set("DesiredState", state(task.desired_state()))
+        .opt("NetworksAttachments", attachments.collect::<Vec<_>>())
+        .opt("GenericResources", spec::generic(&task.assigned_generic_resources))
+        .some("JobIteration", run)
+        .set("Volumes", Value::Null)
+        .build()
+}
+
+fn status(status: Option<&TaskStatus>) -> Value {
+    let status = status.cloned().unwrap_or_default();
+    let container = status.container.as_ref().map(|container| {
+        json!({
+            "ContainerID": container.container_id,
+            "PID": container.pid,
+            "ExitCode": container.exit_code,
+        })
+    });
+    let ports = ObjectBuilder::default().opt("Ports", list(&status.host_ports, spec::port));
+    ObjectBuilder::default()
+        .set("Timestamp", rfc3339_or_zero(status.timestamp.as_ref()))
+        .set("State", state(status.state()))
+        .opt("Message", status.message.as_str())
+        .opt("Err", status.err.as_str())
+        .some("ContainerStatus", container)
+        .set("PortStatus", ports.build())
+        .build()
+}
+
+/// A state's name in lower case.
+pub fn state(state: TaskState) -> &'static str {
+    match state {
+        TaskState::New => "new",
+        TaskState::Pending => "pending",
+        TaskState::Assigned => "assigned",
+        TaskState::Accepted => "accepted",
+        TaskState::Preparing => "preparing",
+        TaskState::Ready => "ready",
+        TaskState::Starting => "starting",
+        TaskState::Running => "running",
+        TaskState::Complete => "complete",
+        TaskState::Shutdown => "shutdown",
+        TaskState::Failed => "failed",
+        TaskState::Rejected => "rejected",
+        TaskState::Remove => "remove",
+        TaskState::Orphaned => "orphaned",
+    }
+}
+
+/// The state of that name.
+pub fn parse_state(name: &str) -> Option<TaskState> {
+    ALL_STATES.into_iter().find(|s| state(*s) == name)
+}
+
+const ALL_STATES: [TaskState; 14] = [
+    TaskState::New,
+    TaskState::Pending,
+    TaskState::Assigned,
+    TaskState::Accepted,
+    TaskState::Preparing,
+    TaskState::Ready,
+    TaskState::Starting,
+    TaskState::Running,
+    TaskState::Complete,
+    TaskState::Shutdown,
+    TaskState::Failed,
+    TaskState::Rejected,
+    TaskState::Remove,
+    TaskState::Orphaned,
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_names_round_trip() {
+        for expected in ALL_STATES {
+            assert_eq!(parse_state(state(expected)), Some(expected));
+        }
+    }
+}

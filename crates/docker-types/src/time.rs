@@ -1,0 +1,79 @@
+//! Points in time as Docker writes them.
+
+use std::time::Duration;
+
+use prost_types::Timestamp;
+
+const MINUTE: u64 = 60;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// RFC 3339 in UTC with nanoseconds; empty for a time that is not set.
+pub fn rfc3339(time: Option<&Timestamp>) -> String {
+    time.and_then(|t| jiff::Timestamp::new(t.seconds, t.nanos).ok())
+        .map_or_else(String::new, |t| format!("{t:.9}"))
+}
+
+/// The same where Docker always has a time: Go's zero for one that is not set.
+pub fn rfc3339_or_zero(time: Option<&Timestamp>) -> String {
+    let text = rfc3339(time);
+    if text.is_empty() { "0001-01-01T00:00:00Z".to_owned() } else { text }
+}
+
+/// The time that a text in RFC 3339 says.
+pub fn parse(text: &str) -> Option<Timestamp> {
+    let time: jiff::Timestamp = text.parse().ok()?;
+    Some(Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() })
+}
+
+/// `About a minute`, `3 hours`: one unit, rounded down, in Docker's words.
+pub fn human_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let hours = (seconds + HOUR / 2) / HOUR;
+    match seconds {
+        0 => "Less than a second".into(),
+        1 => "1 second".into(),
+        2..60 => format!("{seconds} seconds"),
+        60..120 => "About a minute".into(),
+        120..HOUR => format!("{} minutes", seconds / MINUTE),
+        _ if hours == 1 => "About an hour".into(),
+        _ if hours < 48 => format!("{hours} hours"),
+        _ if hours < 24 * 14 => format!("{} days", hours / 24),
+        _ if hours < 24 * 60 => format!("{} weeks", hours / 24 / 7),
+        _ if hours < 24 * 365 * 2 => format!("{} months", hours / 24 / 30),
+        _ => format!("{} years", seconds / DAY / 365),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_timestamps_in_utc() {
+        let time = Timestamp { seconds: 60, nanos: 5 };
+        assert_eq!(rfc3339(Some(&time)), "1970-01-01T00:01:00.000000005Z");
+        assert_eq!(rfc3339(None), "");
+        assert_eq!(parse(&rfc3339(Some(&time))), Some(time));
+    }
+
+    #[test]
+    fn formats_durations_with_single_unit() {
+        let cases = [
+            (0, "Less than a second"),
+            (1, "1 second"),
+            (59, "59 seconds"),
+            (61, "About a minute"),
+            (300, "5 minutes"),
+            (4000, "About an hour"),
+            (3 * HOUR, "3 hours"),
+            (3 * DAY, "3 days"),
+            (21 * DAY, "3 weeks"),
+            (90 * DAY, "3 months"),
+            (800 * DAY, "2 years"),
+        ];
+        for (seconds, expected) in cases {
+            assert_eq!(human_duration(Duration::from_secs(seconds)), expected);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Which root a cluster and its nodes trust, and whose key signed their certificates: Docker's `TLSInfo`. While a root is
+//! replaced, its clients compare the two to tell how far the nodes are.
+
+use serde_json::Value;
+use swarm_api::{NodeTlsInfo, RootCa};
+
+use crate::{ObjectBuilder, base64};
+
+/// The roots that a cluster has: the present one, and the one that is to come while it is replaced.
+#[derive(Debug, Default)]
+pub struct RootCas(Vec<RootCert>);
+
+#[derive(Debug)]
+struct RootCert {
+    digest: String,
+    certificate: String,
+    subject: String,
+    key: String,
+}
+
+impl RootCas {
+    /// Those of `ca`; one whose certificate cannot be read is left out.
+    pub fn new(ca: Option<&RootCa>) -> Self {
+        let Some(ca) = ca else { return Self::default() };
+        let current = RootCert::parse(&ca.digest, &ca.certificate_pem);
+        let next = ca.rotation.as_ref();
+        let next = next.and_then(|next| RootCert::parse(&next.digest, &next.certificate_pem));
+        Self(current.into_iter().chain(next).collect())
+    }
+
+    /// Of the cluster: certificates are issued by the newest root, and the present one is trusted until all nodes have one.
+    pub(crate) fn cluster_tls_info(&self) -> Value {
+        let trusted = self.0.first().map_or("", |root| &root.certificate);
+        tls_info(trusted, self.0.last())
+    }
+
+    /// Of a node, which tells its roots by their digests.
+    pub(crate) fn node_tls_info(&self, tls: &NodeTlsInfo) -> Value {
+        let find = |digest: &String| self.0.iter().find(|root| root.digest == *digest);
+        let trusted = tls.trust_roots.iter().filter_map(find);
+        let trusted: String = trusted.map(|root| root.certificate.as_str()).collect();
+        tls_info(&trusted, find(&tls.issuer))
+    }
+}
+
+impl RootCert {
+    fn parse(digest: &str, certificate: &str) -> Option<Self> {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).ok()?;
+        let parsed = pem.parse_x509().ok()?;
+        Some(Self {
+            digest: digest.to_owned(),
+            certificate: certificate.to_owned(),
+            subject: base64(parsed.subject().as_raw()),
+            key: base64(parsed.public_key().raw),
+        })
+    }
+}
+
+fn tls_info(trusted: &str, issuer: Option<&RootCert>) -> Value {
+    ObjectBuilder::default()
+        .opt("TrustRoot", trusted)
+        .opt("CertIssuerSubject", issuer.map(|root| root.subject.as_str()))
+        .opt("CertIssuerPublicKey", issuer.map(|root| root.key.as_str()))
+        .build()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::RootRotation;
+
+    use super::*;
+
+    /// Self-signed, with P-256 keys; valid for a century.
+    const OLD: &str = include_str!("tls/old.pem");
+    const NEW: &str = include_str!("tls/new.pem");
+
+    #[test]
+    fn node_tls_info_matches_cluster_after_rotation() {
+        let next = RootRotation {
+            certificate_pem: NEW.into(),
+            digest: "new".into(),
+            ..RootRotation::default()
+        };
+        let rotating = RootCa {
+            certificate_pem: OLD.into(),
+            digest: "old".into(),
+            rotation: Some(next),
+            ..RootCa::default()
+        };
+        let rotated =
+            RootCa { certificate_pem: NEW.into(), digest: "new".into(), ..RootCa::default() };
+        let node = |roots: &[&str], issuer: &str| NodeTlsInfo {
+            trust_roots: roots.iter().map(|root| (*root).to_owned()).collect(),
+            issuer: issuer.into(),
+            ..NodeTlsInfo::default()
+        };
+        let during = RootCas::new(Some(&rotating));
+        let (stale, updated) = (node(&["old"], "old"), node(&["new"], "new"));
+        let cluster_info = during.cluster_tls_info();
+        assert_eq!(cluster_info["TrustRoot"], OLD);
+        assert_eq!(
+            cluster_info["CertIssuerPublicKey"],
+            during.node_tls_info(&updated)["CertIssuerPublicKey"]
+        );
+        assert_ne!(
+            cluster_info["CertIssuerSubject"],
+            during.node_tls_info(&stale)["CertIssuerSubject"]
+        );
+        assert_eq!(
+            during.node_tls_info(&node(&["old", "new"], ""))["TrustRoot"],
+            format!("{OLD}{NEW}")
+        );
+        let after = RootCas::new(Some(&rotated));
+        assert_eq!(after.cluster_tls_info(), after.node_tls_info(&updated));
+        assert_ne!(after.cluster_tls_info(), after.node_tls_info(&stale));
+    }
+}

@@ -1,0 +1,34 @@
+//! A volume as JSON.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use swarm_api::Volume;
+
+use crate::time::rfc3339_or_zero;
+use crate::{ObjectBuilder, map};
+
+/// A map without entries is none to Docker's volumes.
+fn or_null(values: &BTreeMap<String, String>) -> Value {
+    if values.is_empty() { Value::Null } else { map(values) }
+}
+
+/// By this label Docker's clients know volumes that were made for one container alone.
+pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+
+/// `volume inspect`.
+pub fn volume(volume: &Volume) -> Value {
+    let mut labels = volume.labels.clone();
+    if volume.anonymous {
+        labels.insert(ANONYMOUS_LABEL.into(), String::new());
+    }
+    ObjectBuilder::default()
+        .set("CreatedAt", rfc3339_or_zero(volume.created_at.as_ref()))
+        .set("Driver", volume.driver.as_str())
+        .set("Labels", or_null(&labels))
+        .set("Mountpoint", volume.mountpoint.as_str())
+        .set("Name", volume.name.as_str())
+        .set("Options", or_null(&volume.options))
+        .set("Scope", "local")
+        .build()
+}

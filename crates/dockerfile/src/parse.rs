@@ -1,0 +1,338 @@
+//! Takes the text of an instruction apart.
+
+use std::time::Duration;
+
+use crate::glob::Glob;
+use crate::instruction::{Argument, Command, CopySpec, Healthcheck, Instruction, Run, Source};
+use crate::lexer::tokenize;
+use crate::lines::{Heredoc, Line};
+
+/// Most flags of an instruction.
+const MAX_FLAGS: usize = 1000;
+/// Flags that may be repeated.
+const REPEATABLE_FLAGS: [&str; 2] = ["mount", "exclude"];
+/// Most arguments of an instruction.
+const MAX_ARGS: usize = 100_000;
+
+/// Reads an instruction that is not `FROM`. The error says nothing of the line.
+pub fn instruction(line: &Line, escape: char) -> Result<Instruction, String> {
+    let (name, rest) = split_keyword(&line.text);
+    let parser = Parser { name: &name, escape };
+    let require_args = |text: &str| match text {
+        "" => Err(format!("{name} requires at least one argument")),
+        text => Ok(text.to_owned()),
+    };
+    let (flags, body) = parser.flags(rest)?;
+    match name.as_str() {
+        "ADD" | "COPY" => parser.copy(flags, body, &line.heredocs),
+        "HEALTHCHECK" => parser.healthcheck(flags, body),
+        "RUN" => parser.run(flags, body, &line.heredocs),
+        _ if !flags.0.is_empty() => Err(flags.unknown_flag_error(&name)),
+        "ARG" => parser.arguments(&require_args(rest)?),
+        "CMD" => Ok(Instruction::Cmd(parser.command(rest)?)),
+        "ENTRYPOINT" => Ok(Instruction::Entrypoint(parser.command(rest)?)),
+        "ENV" => Ok(Instruction::Env(parser.pairs(&require_args(rest)?)?)),
+        "EXPOSE" => Ok(Instruction::Expose(parser.split(&require_args(rest)?)?)),
+        "LABEL" => Ok(Instruction::Label(parser.pairs(&require_args(rest)?)?)),
+        "MAINTAINER" => Ok(Instruction::Maintainer(require_args(rest)?)),
+        "ONBUILD" => parse_onbuild(&require_args(rest)?),
+        "SHELL" => match parse_json_array(rest)? {
+            Some(args) if !args.is_empty() => Ok(Instruction::Shell(args)),
+            _ => Err("SHELL requires the arguments to be in JSON form".to_owned()),
+        },
+        "STOPSIGNAL" => Ok(Instruction::StopSignal(require_args(rest)?)),
+        "USER" => Ok(Instruction::User(require_args(rest)?)),
+        "VOLUME" => {
+            let text = require_args(rest)?;
+            let paths = parse_json_array(&text)?.map_or_else(|| parser.split(&text), Ok)?;
+            match paths.iter().any(|path| path.trim().is_empty()) {
+                true => Err("VOLUME specified can not be an empty string".to_owned()),
+                false => Ok(Instruction::Volume(paths)),
+            }
+        }
+        "WORKDIR" => Ok(Instruction::Workdir(require_args(rest)?)),
+        _ => Err(format!("unknown instruction: {name}")),
+    }
+}
+
+/// The first word of an instruction in capitals, and the others.
+pub fn split_keyword(text: &str) -> (String, &str) {
+    let (name, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    (name.to_ascii_uppercase(), rest.trim())
+}
+
+fn parse_onbuild(text: &str) -> Result<Instruction, String> {
+    match split_keyword(text).0.as_str() {
+        "ONBUILD" => Err("chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed".to_owned()),
+        name @ ("FROM" | "MAINTAINER") => {
+            Err(format!("{name} isn't allowed as an ONBUILD trigger"))
+        }
+        _ => Ok(Instruction::Onbuild(text.to_owned())),
+    }
+}
+
+/// The words of a JSON list; `None` if the text is something else, such as the shell's `[ -f x ]`.
+fn parse_json_array(text: &str) -> Result<Option<Vec<String>>, String> {
+    if !text.starts_with('[') {
+        return Ok(None);
+    }
+    let Ok(list) = serde_json::from_str::<Vec<serde_json::Value>>(text) else { return Ok(None) };
+    let into_string = |value| match value {
+        serde_json::Value::String(string) => Ok(string),
+        other => Err(format!("a JSON list may have texts only, not {other}")),
+    };
+    list.into_iter().map(into_string).collect::<Result<_, _>>().map(Some)
+}
+
+/// The settings `--NAME=VALUE` at the beginning of an instruction.
+pub struct Flags(pub Vec<(String, String)>);
+
+impl Flags {
+    /// Takes a setting out.
+    pub fn take(&mut self, name: &str) -> Option<String> {
+        let index = self.0.iter().position(|(key, _)| key == name)?;
+        Some(self.0.remove(index).1)
+    }
+
+    fn take_all(&mut self, name: &str) -> Vec<String> {
+        std::iter::from_fn(|| self.take(name)).collect()
+    }
+
+    /// Whether a setting that may stand alone is on.
+    fn take_bool(&mut self, name: &str) -> Result<Option<bool>, String> {
+        match self.take(name).as_deref() {
+            None => Ok(None),
+            Some("" | "true" | "1") => Ok(Some(true)),
+            Some("false" | "0") => Ok(Some(false)),
+            Some(other) => Err(format!("expecting boolean value for flag {name}, not: {other}")),
+        }
+    }
+
+    /// The error for what was not taken.
+    pub fn unknown_flag_error(&self, instruction: &str) -> String {
+        let first = self.0.first().map_or("", |(name, _)| name);
+        format!("unknown flag of {instruction}: --{first}")
+    }
+
+    fn ensure_empty(&self, instruction: &str) -> Result<(), String> {
+        if self.0.is_empty() { Ok(()) } else { Err(self.unknown_flag_error(instruction)) }
+    }
+}
+
+struct Parser<'a> {
+    name: &'a str,
+    escape: char,
+}
+
+impl Parser<'_> {
+    /// The settings at the beginning, and what follows them.
+    fn flags<'t>(&self, text: &'t str) -> Result<(Flags, &'t str), String> {
+        flags(text, self.escape)
+    }
+
+    fn split(&self, text: &str) -> Result<Vec<String>, String> {
+        let args: Vec<String> = tokenize(text, self.escape).take(MAX_ARGS + 1).collect();
+        match args.len() {
+            0..=MAX_ARGS => Ok(args),
+            _ => Err(format!("{} has more than {MAX_ARGS} arguments", self.name)),
+        }
+    }
+
+    fn command(&self, text: &str) -> Result<Command, String> {
+        Ok(parse_json_array(text)?.map_or_else(|| Command::Shell(text.to_owned()), Command::Exec))
+    }
+
+    fn arguments(&self, text: &str) -> Result<Instruction, String> {
+        let argument = |token: String| {
+            let (name, default) = match token.split_once('=') {
+                Some((name, default)) => (name.to_owned(), Some(default.to_owned())),
+                None => (token, None),
+            };
+            match name.as_str() {
+                "" => Err("ARG names can not be blank".to_owned()),
+                _ => Ok(Argument { name, default }),
+            }
+        };
+        let arguments: Result<_, String> = self.split(text)?.into_iter().map(argument).collect();
+        Ok(Instruction::Arg(arguments?))
+    }
+
+    /// `NAME=VALUE …`, or the old form `NAME VALUE`.
+    fn pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
+        let mut tokens = tokenize(text, self.escape);
+        let first = tokens.next().unwrap_or_default();
+        if !first.contains('=') {
+            return match tokens.rest() {
+                "" => Err(format!("{} must have two arguments", self.name)),
+                value => Ok(vec![(first, value.to_owned())]),
+            };
+        }
+        let pair = |token: &String| match token.split_once('=') {
+            Some(("", _)) => Err(format!("{} names can not be blank", self.name)),
+            Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+            None => Err(format!("can't find = in \"{token}\". Must be of the form: name=value")),
+        };
+        self.split(text)?.iter().map(pair).collect()
+    }
+
+    fn copy(
+        &self,
+        mut flags: Flags,
+        text: &str,
+        heredocs: &[Heredoc],
+    ) -> Result<Instruction, String> {
+        let is_add = self.name == "ADD";
+        let mut paths = match parse_json_array(text)? {
+            Some(args) => args,
+            None => self.split(text)?,
+        };
+        let target = paths.pop().filter(|_| !paths.is_empty()).ok_or_else(|| {
+            format!("{} requires at least two arguments, but only one was provided", self.name)
+        })?;
+        let source = |path: String| match heredocs.iter().find(|heredoc| heredoc.marker == path) {
+            Some(heredoc) => Source::Heredoc(heredoc.clone()),
+            None => Source::Path(path),
+        };
+        let mut copy = CopySpec {
+            sources: paths.into_iter().map(source).collect(),
+            target,
+            chown: flags.take("chown"),
+            chmod: flags.take("chmod"),
+            exclude: flags.take_all("exclude"),
+            link: flags.take_bool("link")?.unwrap_or(false),
+            ..CopySpec::default()
+        };
+        for pattern in &copy.exclude {
+            Glob::parse_path_pattern(pattern)?;
+        }
+        if is_add {
+            copy.checksum = flags.take("checksum");
+            copy.unpack = flags.take_bool("unpack")?;
+            copy.keep_git_dir = flags.take_bool("keep-git-dir")?.unwrap_or(false);
+            flags.ensure_empty(self.name)?;
+            return Ok(Instruction::Add(copy));
+        }
+        copy.from = flags.take("from");
+        copy.parents = flags.take_bool("parents")?.unwrap_or(false);
+        if copy.from.as_ref().is_some_and(|from| from.contains('$')) {
+            return Err("variable expansion is not supported for --from, define a new stage with \
+                        FROM using ARG from global scope as a workaround"
+                .to_owned());
+        }
+        flags.ensure_empty(self.name)?;
+        Ok(Instruction::Copy(copy))
+    }
+
+    fn run(
+        &self,
+        mut flags: Flags,
+        text: &str,
+        heredocs: &[Heredoc],
+    ) -> Result<Instruction, String> {
+        if text.is_empty() {
+            return Err("RUN requires at least one argument".to_owned());
+        }
+        let run = Run {
+            command: if heredocs.is_empty() {
+                self.command(text)?
+            } else {
+                Command::Shell(text.to_owned())
+            },
+            heredocs: heredocs.to_vec(),
+            mounts: flags.take_all("mount"),
+            network: flags.take("network"),
+            security: flags.take("security"),
+        };
+        flags.ensure_empty(self.name)?;
+        Ok(Instruction::Run(run))
+    }
+
+    fn healthcheck(&self, mut flags: Flags, text: &str) -> Result<Instruction, String> {
+        let (kind, command) = split_keyword(text);
+        match kind.as_str() {
+            "NONE" if command.is_empty() => {
+                flags.ensure_empty(self.name)?;
+                return Ok(Instruction::Healthcheck(None));
+            }
+            "NONE" => return Err("HEALTHCHECK NONE takes no arguments".to_owned()),
+            "CMD" if command.is_empty() => {
+                return Err("missing command after HEALTHCHECK CMD".to_owned());
+            }
+            "CMD" => {}
+            "" => return Err("HEALTHCHECK requires at least one argument".to_owned()),
+            other => return Err(format!("unknown type \"{other}\" in HEALTHCHECK (try CMD)")),
+        }
+        let mut take_duration =
+            |name: &str| flags.take(name).map(|text| parse_duration(name, &text)).transpose();
+        let (interval, timeout) = (take_duration("interval")?, take_duration("timeout")?);
+        let (start_period, start_interval) =
+            (take_duration("start-period")?, take_duration("start-interval")?);
+        let parse_retries = |text: String| {
+            text.parse().map_err(|_| format!("invalid --retries '{text}': want a whole number"))
+        };
+        let retries = flags.take("retries").map(parse_retries).transpose()?;
+        flags.ensure_empty(self.name)?;
+        let command = self.command(command)?;
+        Ok(Instruction::Healthcheck(Some(Healthcheck {
+            command,
+            interval,
+            timeout,
+            start_period,
+            start_interval,
+            retries,
+        })))
+    }
+}
+
+/// Reads the settings that a text begins with, and gives what follows them.
+pub fn flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
+    let (mut flags, mut rest) = (Vec::new(), text);
+    while let Some(after) = rest.strip_prefix("--") {
+        if after.is_empty() || after.starts_with(char::is_whitespace) {
+            return Ok((Flags(flags), after.trim_start()));
+        }
+        if flags.len() == MAX_FLAGS {
+            return Err(format!("more than {MAX_FLAGS} flags"));
+        }
+        let mut tokens = tokenize(rest, escape);
+        let token = tokens.next().unwrap_or_default();
+        let (name, value) = token[2..].split_once('=').unwrap_or((&token[2..], ""));
+        if !REPEATABLE_FLAGS.contains(&name) && flags.iter().any(|(key, _)| key == name) {
+            return Err(format!("duplicate flag: --{name}"));
+        }
+        flags.push((name.to_owned(), value.to_owned()));
+        rest = tokens.rest();
+    }
+    Ok((Flags(flags), rest))
+}
+
+/// Reads a time such as `1m30s` or `500ms`.
+fn parse_duration(name: &str, text: &str) -> Result<Duration, String> {
+    let invalid = || format!("invalid --{name} '{text}': want a time such as 1m30s");
+    let (mut total, mut rest) = (0.0, text);
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
+        let number: f64 = rest[..digits].parse().map_err(|_| invalid())?;
+        let unit =
+            rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |n| n + digits);
+        let seconds = match &rest[digits..unit] {
+            "h" => 3600.0,
+            "m" => 60.0,
+            "s" => 1.0,
+            "ms" => 1e-3,
+            "us" | "µs" => 1e-6,
+            "ns" => 1e-9,
+            _ => return Err(invalid()),
+        };
+        total += number * seconds;
+        rest = &rest[unit..];
+    }
+    match Duration::try_from_secs_f64(total) {
+        Ok(duration) if duration.is_zero() || duration >= Duration::from_millis(1) => Ok(duration),
+        Ok(_) => Err(format!("--{name} cannot be less than 1ms")),
+        Err(_) => Err(invalid()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,50 @@
+//! The writable folder of a container's overlay, as the host's root reads it. The container may change it meanwhile, so no link
+//! in it is followed: it could lead to files of the host.
+
+use std::fs::{self, ReadDir};
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
+
+use crate::inode::{Inode, descriptor_path};
+use crate::plan::Plan;
+
+pub struct UpperDir(OwnedFd);
+
+impl UpperDir {
+    /// `None` if the container was never started.
+    pub fn open(plan: &Plan) -> io::Result<Option<Self>> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        match openat(CWD, plan.dir.join("upper"), flags, Mode::empty()) {
+            Ok(dir) => Ok(Some(Self(dir))),
+            Err(rustix::io::Errno::NOENT) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// What is at a path of the container, if that is reached through folders alone. It is open for questions only.
+    pub fn find(&self, path: &Path) -> io::Result<Inode> {
+        let path = path.strip_prefix("/").unwrap_or(path);
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        Inode::new(openat2(&self.0, path, flags, Mode::empty(), resolve)?)
+    }
+
+    /// The entries of a folder; `None` if it has just been removed.
+    pub fn entries(&self, dir: &Path) -> io::Result<Option<ReadDir>> {
+        match self.find(dir).and_then(|inode| fs::read_dir(descriptor_path(&inode))) {
+            Ok(entries) => Ok(Some(entries)),
+            Err(error) if is_stale(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Whether the container has removed or replaced the file since it was listed.
+pub fn is_stale(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+        || error.raw_os_error() == Some(libc::ELOOP)
+}

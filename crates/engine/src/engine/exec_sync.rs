@@ -1,0 +1,93 @@
+//! Runs commands without a terminal in running containers.
+
+use std::sync::Arc;
+
+use super::client::{CallError, Response, ShimCall};
+use super::lifecycle::{call_error, invalid_state};
+use super::{Engine, Entry};
+use crate::spec::{ExecResult, ExecSpec};
+use crate::wire::{Command, Request};
+use crate::{EngineError, Phase};
+
+/// The default limit for a command's output in bytes.
+const DEFAULT_MAX_OUTPUT: usize = 64 << 10;
+/// The exit code of a command that was killed after its timeout, as in `timeout(1)`.
+const TIMED_OUT: i32 = 124;
+/// The exit code that shells give for a command that cannot run.
+const NOT_EXECUTABLE: i32 = 126;
+
+impl Engine {
+    /// Runs a command and waits for its end. Fails if the command cannot run.
+    pub async fn exec(&self, id: &str, spec: ExecSpec) -> Result<ExecResult, EngineError> {
+        let entry = self.running_entry(id)?;
+        self.run_command(&entry, spec).await
+    }
+
+    /// The container, if commands can run in it.
+    pub(super) fn running_entry(&self, id: &str) -> Result<Arc<Entry>, EngineError> {
+        let entry = self.entry(id)?;
+        if *entry.phase.borrow() == Phase::Running {
+            return Ok(entry);
+        }
+        Err(invalid_state(&entry, "exec"))
+    }
+
+    pub(super) async fn run_command(
+        &self,
+        entry: &Entry,
+        spec: ExecSpec,
+    ) -> Result<ExecResult, EngineError> {
+        let ExecSpec { cmd: args, env, workdir, user, .. } = spec;
+        let command = Command { args, env, workdir, user, privileged: false };
+        reject_nul_bytes(&entry.record().name, &command)?;
+        let request = Request::Exec(command);
+        let limit = if spec.max_output == 0 { DEFAULT_MAX_OUTPUT } else { spec.max_output };
+        let mut output = Vec::new();
+        let result = {
+            let run_dir = self.run_dir(&entry.id);
+            let exchange = collect_output(&run_dir, &request, limit, &mut output);
+            match spec.timeout {
+                // The shim kills the command when the connection closes.
+                Some(timeout) => tokio::time::timeout(timeout, exchange).await.ok(),
+                None => Some(exchange.await),
+            }
+        };
+        match result {
+            Some(Ok(code)) => Ok(ExecResult { code, output, timed_out: false }),
+            Some(Err(error)) => Err(call_error(entry, error)),
+            None => Ok(ExecResult { code: TIMED_OUT, output, timed_out: true }),
+        }
+    }
+}
+
+/// Refuses a command that would otherwise run with a part of it missing.
+pub(super) fn reject_nul_bytes(container: &str, command: &Command) -> Result<(), EngineError> {
+    if !command.contains_nul() {
+        return Ok(());
+    }
+    let message = "the command has a zero byte in it".to_owned();
+    Err(EngineError::NotExecutable {
+        container: container.to_owned(),
+        message,
+        code: NOT_EXECUTABLE,
+    })
+}
+
+async fn collect_output(
+    run_dir: &std::path::Path,
+    request: &Request,
+    limit: usize,
+    output: &mut Vec<u8>,
+) -> Result<i32, CallError> {
+    let mut call = ShimCall::open(run_dir, request).await?;
+    loop {
+        match call.next().await? {
+            Response::Stdout(bytes) => {
+                let len = limit.saturating_sub(output.len()).min(bytes.len());
+                output.extend_from_slice(&bytes[..len]);
+            }
+            Response::Exit(status) => return Ok(status.code),
+            Response::Ok | Response::State(_) | Response::Stderr(_) => {}
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the places where a container's binds would show files and folders of the host that it does not get.
+
+use std::path::{Path, PathBuf};
+
+use crate::plan::{MaskedPath, PlanMount};
+
+/// What to cover so that no bind of a folder shows one of `hidden`. A file that is bound by its own path was asked for, and a
+/// mount of its own at such a place stays. The engine's folder `root` may lie in a hidden one: its volumes are shown all the
+/// same. Blocks on the disk.
+pub fn masked_paths(mounts: &[PlanMount], hidden: &[PathBuf], root: &Path) -> Vec<MaskedPath> {
+    if hidden.is_empty() {
+        return Vec::new();
+    }
+    let hidden: Vec<PathBuf> = hidden.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
+    let mut masked = Vec::new();
+    for mount in mounts {
+        let PlanMount::Bind { source, target, .. } = mount else { continue };
+        let Ok(source) = source.canonicalize() else { continue };
+        if !source.is_dir() || source.starts_with(&root) {
+            continue;
+        }
+        let candidates =
+            hidden.iter().filter_map(|hidden_path| mask_for(&source, target, hidden_path));
+        let is_replaced = |mask: &MaskedPath| {
+            mounts.iter().map(PlanMount::target).any(|path| path != target && *path == mask.target)
+        };
+        masked.extend(candidates.filter(|mask| !is_replaced(mask)));
+    }
+    masked
+}
+
+/// What hides `place` in a bind of the folder `source`; `None` if the bind does not show it.
+fn mask_for(source: &Path, target: &Path, hidden_path: &Path) -> Option<MaskedPath> {
+    if source.starts_with(hidden_path) {
+        return Some(MaskedPath { target: target.to_owned() });
+    }
+    let relative = hidden_path.strip_prefix(source).ok()?;
+    Some(MaskedPath { target: target.join(relative) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+    use crate::spec::Propagation;
+
+    #[test]
+    fn masks_hidden_paths_exposed_by_bind_mounts() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        for name in ["run/own/sub", "state/volume", "other"] {
+            fs::create_dir_all(path(name)).unwrap();
+        }
+        fs::write(path("run/a.sock"), "").unwrap();
+        fs::write(path("run/own/b.sock"), "").unwrap();
+        symlink("run", path("link")).unwrap();
+        let hidden = [path("run/own"), path("run/a.sock"), path("run/missing")];
+        let targets = |binds: &[(&str, &str)]| {
+            let bind = |(source, target): &(&str, &str)| PlanMount::Bind {
+                source: path(source),
+                target: target.into(),
+                read_only: true,
+                propagation: Propagation::Rprivate,
+                recursive: true,
+                copy_up: false,
+                volume: None,
+                flags: 0,
+            };
+            let mounts: Vec<PlanMount> = binds.iter().map(bind).collect();
+            let masked = masked_paths(&mounts, &hidden, &path("state"));
+            let display = |c: MaskedPath| c.target.display().to_string();
+            masked.into_iter().map(display).collect::<Vec<_>>()
+        };
+        let both = |prefix: &str| vec![format!("{prefix}/own"), format!("{prefix}/a.sock")];
+        assert_eq!(targets(&[("run", "/x")]), both("/x"));
+        assert_eq!(targets(&[("link", "/x")]), both("/x"), "a link leads there too");
+        assert_eq!(targets(&[("", "/x")]), both("/x/run"));
+        assert_eq!(targets(&[("run/own/sub", "/x")]), ["/x"]);
+        let unaffected = [("other", "/x"), ("run/own/b.sock", "/y"), ("run/a.sock", "/z")];
+        assert!(targets(&unaffected).is_empty());
+        let replaced = targets(&[("run", "/x"), ("run/a.sock", "/x/a.sock")]);
+        assert_eq!(replaced, ["/x/own"]);
+    }
+}

@@ -1,0 +1,248 @@
+//! Takes over the containers of an earlier engine, and watches each live container until it ends.
+
+use std::ffi::OsStr;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::sync::broadcast;
+
+use super::client::{Response, ShimCall, retry_transient, send_request};
+use super::events::{ContainerAction, ContainerEvent, emit};
+use super::{Engine, Entry, blocking};
+use crate::plan::file;
+use crate::shim::write_exit;
+use crate::spec::{MountKind, Owner};
+use crate::state::{Record, now};
+use crate::wire::Request;
+use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
+
+/// The exit code of a container whose end was not observed.
+const UNKNOWN_EXIT_CODE: i32 = 255;
+
+impl Engine {
+    pub(super) async fn restore(&self) -> Result<(), EngineError> {
+        let root = self.inner.config.root.join("containers");
+        let engine = self.clone();
+        let records = blocking(move || {
+            let entries = std::fs::read_dir(&root).map_err(EngineError::io("list containers"))?;
+            let record = |entry: std::io::Result<std::fs::DirEntry>| {
+                engine.load_record(&entry.map_err(EngineError::io("list containers"))?.path())
+            };
+            entries.filter_map(|entry| record(entry).transpose()).collect::<Result<Vec<_>, _>>()
+        });
+        for record in records.await? {
+            self.restore_container(record).await;
+        }
+        Ok(())
+    }
+
+    /// Reads the record in one of the containers' folders. Foreign folders and damaged records are logged and ignored, so that
+    /// the engine still starts. If the disk cannot be read, it fails, because the container may be running.
+    fn load_record(&self, path: &Path) -> Result<Option<Record>, EngineError> {
+        let location = path.display();
+        let id = path.file_name().and_then(OsStr::to_str).filter(|name| is_container_id(name));
+        let Some(id) = id else {
+            tracing::warn!("{location} is no container's folder and is ignored");
+            return Ok(None);
+        };
+        let file = path.join(file::RECORD);
+        let text = match std::fs::read(&file) {
+            Err(error) if error.kind() == ErrorKind::NotADirectory => {
+                tracing::warn!("{location} is no container's folder and is ignored");
+                return Ok(None);
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                // A crash interrupted the creation or removal of this container.
+                self.kill_orphan(id);
+                self.remove_pending_volumes(path);
+                if let Err(error) = removal::remove(path) {
+                    tracing::warn!(%error, "could not remove the unfinished container {location}");
+                }
+                return Ok(None);
+            }
+            other => other.map_err(EngineError::io(format!("read {}", file.display())))?,
+        };
+        match serde_json::from_slice(&text) {
+            Ok(record) => Ok(Some(record)),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "{} is damaged: ended its container, the folder stays",
+                    file.display()
+                );
+                self.kill_orphan(id);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Ends a container that has no readable record. Blocks until its processes are gone.
+    fn kill_orphan(&self, id: &str) {
+        let group = self.cgroup(id);
+        cgroup::kill(&group);
+        if let Err(error) = cgroup::remove(&group) {
+            tracing::warn!(%error, "could not remove the cgroup {group}");
+        }
+        // A reboot may have removed the folder.
+        let _ = std::fs::remove_dir_all(self.run_dir(id));
+    }
+
+    async fn restore_container(&self, record: Record) {
+        let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
+        // Records of earlier versions have the names in the specification alone.
+        let named = record.spec.mounts.iter().filter_map(|mount| match &mount.kind {
+            MountKind::Volume { name, .. } if !name.is_empty() => Some(name),
+            _ => None,
+        });
+        for name in named.chain(&record.anonymous_volumes).chain(record.volumes()) {
+            self.inner.volumes.acquire(name, &record.id);
+        }
+        let state = match retry_transient(|| send_request(&run_dir, &Request::State)).await {
+            Ok(Response::State(state)) => Some(state),
+            // Without a shim, the container has ended. The shim may have written the exit status.
+            _ => {
+                if let Ok(call) = ShimCall::open(&run_dir, &Request::Wait).await {
+                    tracing::warn!(
+                        container = record.name,
+                        "the shim of a container does not answer: killing both"
+                    );
+                    call.kill_shim();
+                }
+                None
+            }
+        };
+        if state.is_none() && is_unfinished(&record, &dir, &run_dir).await {
+            return self.discard(&record.id, &record.name).await;
+        }
+        let phase = match &state {
+            Some(state) if state.started_at.is_some() => Phase::Running,
+            Some(_) => Phase::Created,
+            None if record.spec.owner == Owner::User && !record.was_set_up => Phase::Created,
+            None => {
+                // A restart of the node empties the folder of all containers.
+                let node_restarted = !tokio::fs::try_exists(&run_dir).await.unwrap_or(true);
+                let status =
+                    read_exit_status(dir, run_dir.clone(), record.plan.cgroup.clone()).await;
+                Phase::Exited(ExitStatus { node_restarted, ..status })
+            }
+        };
+        let entry = Arc::new(Entry::new(record, phase.clone()));
+        if let Some(state) = state {
+            let is_paused = cgroup::running::is_frozen(&entry.record().plan.cgroup);
+            let mut live = entry.live();
+            (live.pid, live.started_at) = (Some(state.pid), state.started_at);
+            live.is_paused = is_paused;
+        } else {
+            let started = tokio::fs::read_to_string(run_dir.join(file::STARTED)).await;
+            entry.live().started_at = started.ok().and_then(|text| text.parse().ok());
+        }
+        self.insert(entry.clone());
+        match phase {
+            Phase::Exited(_) => {}
+            Phase::Created if !entry.is_set_up() => {}
+            Phase::Created => self.watch(entry),
+            Phase::Running => {
+                self.watch(entry.clone());
+                self.start_health_checks(&entry);
+            }
+        }
+    }
+
+    pub(super) fn insert(&self, entry: Arc<Entry>) {
+        let mut table = self.table();
+        let (id, name) = (entry.id.clone(), entry.name());
+        table.names.insert(name, id.clone());
+        table.by_id.insert(id, entry);
+    }
+
+    /// Watches a live container until it ends or the engine is dropped.
+    pub(super) fn watch(&self, entry: Arc<Entry>) {
+        let (dir, run_dir) = (self.dir(&entry.id), self.run_dir(&entry.id));
+        let (closed, events) = (self.inner.closed.clone(), self.inner.events.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = closed.cancelled() => {}
+                () = monitor_exit(&entry, dir, run_dir, &events) => {}
+            }
+        });
+    }
+}
+
+/// Whether an earlier daemon was killed before a shim had set up a task's container. Nothing has run in it, and it can be created
+/// again.
+async fn is_unfinished(record: &Record, dir: &Path, run_dir: &Path) -> bool {
+    let is_missing =
+        async |path: PathBuf| tokio::fs::try_exists(path).await.is_ok_and(|exists| !exists);
+    record.spec.owner == Owner::Task
+        && !record.was_set_up
+        && !is_missing(run_dir.to_owned()).await
+        && is_missing(run_dir.join(file::PID)).await
+        && is_missing(dir.join(file::EXIT)).await
+}
+
+async fn monitor_exit(
+    entry: &Entry,
+    dir: PathBuf,
+    run_dir: PathBuf,
+    events: &broadcast::Sender<ContainerEvent>,
+) {
+    if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
+        tokio::select! {
+            // The answer and the end of the connection both mean that the container has ended. The exit file has the details.
+            _ = call.next() => {}
+            () = entry.shim_hung.notified() => call.kill_shim(),
+        }
+    }
+    let cgroup = entry.record().plan.cgroup.clone();
+    let status = read_exit_status(dir, run_dir, cgroup).await;
+    {
+        let mut live = entry.live();
+        (live.pid, live.is_paused) = (None, false);
+    }
+    entry.exited.send_replace(true);
+    if status.oom_killed {
+        emit(events, entry, ContainerAction::OutOfMemory);
+    }
+    // The phase changes first, so that a change of the health state never comes before the reason for it, and whoever is told of
+    // the end finds it.
+    entry.phase.send_replace(Phase::Exited(status.clone()));
+    emit(events, entry, ContainerAction::Die(status.code));
+    entry.last_exit.send_replace(Some(status));
+    entry.health.send_replace(crate::HealthState::None);
+}
+
+/// The exit status of a container that has no shim any more. If the shim has left none, the container's processes are killed, and
+/// the status says why.
+async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> ExitStatus {
+    let path = dir.join(file::EXIT);
+    if let Ok(text) = retry_transient(|| async { Ok(tokio::fs::read(&path).await?) }).await
+        && let Ok(status) = serde_json::from_slice(&text)
+    {
+        return status;
+    }
+    let result = blocking(move || {
+        let rebooted = !run_dir.exists();
+        cgroup::kill(&cgroup);
+        cgroup::remove(&cgroup).map_err(EngineError::io(format!("remove cgroup {cgroup}")))?;
+        let reason = if rebooted { "the node was restarted" } else { "its shim was killed" };
+        let status = unknown_exit(reason.to_owned());
+        if let Err(error) = write_exit(&dir, &status) {
+            // The next start determines the status again.
+            tracing::warn!(dir = %dir.display(), %error, "could not write an exit status");
+        }
+        Ok(status)
+    });
+    result.await.unwrap_or_else(|error| unknown_exit(error.to_string()))
+}
+
+/// The status of a container whose end was not observed.
+fn unknown_exit(reason: String) -> ExitStatus {
+    let (code, finished_at) = (UNKNOWN_EXIT_CODE, now());
+    ExitStatus { code, finished_at, error: Some(reason), ..ExitStatus::default() }
+}
+
+/// Whether this is an id that `create` can have made: 64 hexadecimal digits.
+fn is_container_id(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
+}

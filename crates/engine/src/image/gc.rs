@@ -1,0 +1,68 @@
+//! Images that a node can do without, because they can be fetched again.
+
+use std::time::SystemTime;
+
+use super::ImageStore;
+use super::catalog::{Record, Records, repository};
+use super::error::Result;
+
+/// An image that came from a registry or another node, or was brought to one, or that has no name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GcCandidate {
+    /// Of its manifest.
+    pub digest: String,
+    pub id: String,
+    /// Since when it is here.
+    pub stored_at: SystemTime,
+}
+
+impl ImageStore {
+    /// All of them, whether something uses them or not. What was built, loaded or imported here may be nowhere else.
+    pub async fn gc_candidates(&self) -> Result<Vec<GcCandidate>> {
+        self.with_inner(|inner| {
+            let records = inner.catalog.records();
+            let mut candidates = Vec::new();
+            for record in records.images.iter().filter(|record| records.is_collectable(record)) {
+                let (file, _) = inner.blobs.open_blob(&record.digest)?;
+                let stored_at = file.metadata().and_then(|meta| meta.modified());
+                candidates.push(GcCandidate {
+                    digest: record.digest.clone(),
+                    id: record.id.clone(),
+                    stored_at: stored_at.unwrap_or_else(|_| SystemTime::now()),
+                });
+            }
+            Ok(candidates)
+        })
+        .await
+    }
+}
+
+impl Records {
+    /// Images get a name with a digest when they are pulled or pushed, by which each tag of that repository can be fetched again.
+    /// A list has one from the beginning. And nobody will ask for one without any name.
+    fn is_collectable(&self, record: &Record) -> bool {
+        let is_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
+        let has_repo_digest =
+            |tag: &String| record.digests.iter().any(|name| repository(name) == repository(tag));
+        !is_list && record.tags.iter().all(has_repo_digest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retains_images_with_local_only_tags() {
+        let names = |text: &str| text.split_terminator(' ').map(str::to_owned).collect();
+        for (tags, digests, is_collectable) in [
+            ("", "", true),
+            ("web:1", "", false),
+            ("web:1 web:2", "web@sha256:a", true),
+            ("web:1 localhost:5000/web:1", "localhost:5000/web@sha256:a", false),
+        ] {
+            let record = Record { tags: names(tags), digests: names(digests), ..Record::default() };
+            assert_eq!(Records::default().is_collectable(&record), is_collectable, "{tags}");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Images for several platforms under one name: an index, and all that it lists. The one for this machine is the image that
+//! containers run; the others are kept for nodes and registries.
+
+use std::collections::BTreeSet;
+
+use super::catalog::Records;
+use super::error::{ImageError, Result};
+use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Platform};
+use super::reference::Reference;
+use super::{ConfigFile, Image, ImageStore, Inner, Names};
+
+/// Most images of a list: there are fewer platforms.
+pub(super) const MAX_INDEX_ENTRIES: usize = 64;
+
+/// An image that gets into a list.
+#[derive(Clone, Debug, Default)]
+pub struct IndexEntrySpec {
+    /// Its name, digest or id.
+    pub image: String,
+    /// What it is said to be for, if it is in the list already. Empty: as before.
+    pub os: String,
+    pub architecture: String,
+    pub variant: String,
+}
+
+impl ImageStore {
+    /// Gives images of this node one name together. With `amend`, they get to those that have it. Returns the index's digest.
+    pub async fn create_index(
+        &self,
+        name: &str,
+        images: Vec<IndexEntrySpec>,
+        amend: bool,
+    ) -> Result<String> {
+        let reference = Reference::parse(name)?;
+        if reference.digest.is_some() {
+            let reason = "the name of a list cannot have a digest".to_owned();
+            return Err(ImageError::InvalidReference { reference: name.to_owned(), reason });
+        }
+        self.with_catalog_lock(move |inner| inner.create_index(&reference, images, amend)).await
+    }
+
+    /// The image of this name for a platform, if it is here.
+    pub async fn get_for_platform(&self, name: &str, platform: &Platform) -> Result<Image> {
+        let (name, platform) = (name.to_owned(), platform.clone());
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let image = inner.image(records.find(&name)?)?;
+            if image.platform.is_compatible_with(&platform) {
+                return Ok(image);
+            }
+            let index = records.index_digest(&name).map(|index| inner.index(index)).transpose()?;
+            let entry = index.as_ref().and_then(|index| index.select(&name, &platform).ok());
+            let entry = entry.ok_or_else(|| ImageError::NotFound(name.clone()))?;
+            let manifest = inner.manifest(&entry.digest)?;
+            let config = ConfigFile::parse(&inner.blobs.read_json(&manifest.config.digest)?)?;
+            Image::build(&entry.digest, &manifest, config)
+        })
+        .await
+    }
+
+    /// The document that a name stands for: an index, or else the manifest of its image.
+    pub async fn document(&self, name: &str) -> Result<Vec<u8>> {
+        let name = name.to_owned();
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let digest = &records.find(&name)?.digest;
+            inner.blobs.read_json(records.index_digest(&name).unwrap_or(digest))
+        })
+        .await
+    }
+}
+
+impl Records {
+    /// The digest of the index that a name stands for, if it is one.
+    pub(super) fn index_digest(&self, name: &str) -> Option<&String> {
+        let reference = Reference::parse(name).ok()?;
+        match &reference.digest {
+            Some(digest) => self.lists.values().find(|index| *index == digest),
+            None => self.lists.get(&reference.familiar()),
+        }
+    }
+}
+
+impl Inner {
+    /// The caller must hold `changes`.
+    fn create_index(
+        &self,
+        reference: &Reference,
+        images: Vec<IndexEntrySpec>,
+        amend: bool,
+    ) -> Result<String> {
+        let (records, name) = (self.catalog.records(), reference.familiar());
+        let mut entries = match records.index_digest(&name).filter(|_| amend) {
+            Some(index) => self.index(index)?.manifests,
+            None => Vec::new(),
+        };
+        for spec in images {
+            let entry = self.resolve_entry(&records, &name, &entries, spec)?;
+            match entries.iter_mut().find(|existing| existing.digest == entry.digest) {
+                Some(existing) => *existing = entry,
+                None => entries.push(entry),
+            }
+        }
+        if entries.is_empty() || entries.len() > MAX_INDEX_ENTRIES {
+            let message = format!(
+                "{name} would list {} images: want 1 to {MAX_INDEX_ENTRIES}",
+                entries.len()
+            );
+            return Err(ImageError::Invalid(message));
+        }
+        let (digest, index) = self.store_index(entries)?;
+        let host_entry = index
+            .select(&name, &Platform::host())
+            .or_else(|error| index.manifests.first().ok_or(error))?;
+        let names =
+            Names { list: Some(digest.clone()), ..Names::from_reference(reference, &digest) };
+        self.record(&host_entry.digest, &names)?;
+        self.remove_unnamed_records(&index)?;
+        Ok(digest)
+    }
+
+    /// What the list `name`, which has `entries`, is to say of an image.
+    fn resolve_entry(
+        &self,
+        records: &Records,
+        name: &str,
+        entries: &[Descriptor],
+        spec: IndexEntrySpec,
+    ) -> Result<Descriptor> {
+        let IndexEntrySpec { image, os, architecture, variant } = spec;
+        let digest = match records.find(&image) {
+            Ok(record) => record.digest.clone(),
+            // It may be here for the sake of this list alone.
+            Err(error) => {
+                let matching = entries.iter().find(|entry| image.ends_with(&entry.digest));
+                matching.ok_or(error)?.digest.clone()
+            }
+        };
+        let existing = entries.iter().find(|entry| entry.digest == digest);
+        if [&os, &architecture, &variant].iter().all(|value| value.is_empty()) {
+            return existing
+                .map_or_else(|| self.index_entry(&digest), |existing| Ok(existing.clone()));
+        }
+        let unknown = || ImageError::Invalid(format!("{image} is not in the list {name}"));
+        let mut entry = existing.ok_or_else(unknown)?.clone();
+        let previous = entry.platform.unwrap_or_else(Platform::host);
+        let or_previous = |value: String, previous| if value.is_empty() { previous } else { value };
+        entry.platform = Some(Platform {
+            os: or_previous(os, previous.os),
+            architecture: or_previous(architecture, previous.architecture),
+            variant: Some(or_previous(variant, previous.variant.unwrap_or_default()))
+                .filter(|variant| !variant.is_empty()),
+        });
+        Ok(entry)
+    }
+
+    /// Stores an index, and gives its digest.
+    pub(super) fn store_index(&self, manifests: Vec<Descriptor>) -> Result<(String, Index)> {
+        let media_type = Some(OCI_INDEX.to_owned());
+        let index = Index { schema_version: 2, media_type, manifests };
+        let bytes = serde_json::to_vec(&index)
+            .map_err(|error| ImageError::Invalid(format!("an index cannot be written: {error}")))?;
+        Ok((self.blobs.put_bytes(&bytes)?.0, index))
+    }
+
+    /// What an index says of an image by itself.
+    pub(super) fn index_entry(&self, digest: &str) -> Result<Descriptor> {
+        let manifest = self.manifest(digest)?;
+        let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
+        let (_, size) = self.blobs.open_blob(digest)?;
+        let media_type = manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST);
+        let ConfigFile { os, architecture, variant, .. } = config;
+        let platform = Some(Platform { os, architecture, variant });
+        Ok(Descriptor { platform, ..Descriptor::new(media_type, digest.to_owned(), size) })
+    }
+
+    /// Images that have no name but that of their list are no images of their own any more.
+    fn remove_unnamed_records(&self, index: &Index) -> Result<()> {
+        let mut records = self.catalog.records().as_ref().clone();
+        let members: BTreeSet<&str> =
+            index.manifests.iter().map(|entry| entry.digest.as_str()).collect();
+        records.images.retain(|image| {
+            let is_named = !image.tags.is_empty() || !image.digests.is_empty();
+            is_named || !members.contains(image.digest.as_str())
+        });
+        self.catalog.publish(records)
+    }
+
+    pub(super) fn index(&self, digest: &str) -> Result<Index> {
+        match Document::parse(&self.blobs.read_json(digest)?)? {
+            Document::Index(index) => Ok(index),
+            Document::Manifest(_) => {
+                Err(ImageError::Invalid(format!("{digest} is a manifest, not an index")))
+            }
+        }
+    }
+
+    /// The digests of all content that a list has here, its own among them.
+    pub(super) fn index_blobs(&self, index: &str) -> Vec<String> {
+        let mut blobs = vec![index.to_owned()];
+        let entries = self.index(index).map(|index| index.manifests).unwrap_or_default();
+        for entry in entries {
+            if let Ok(manifest) = self.manifest(&entry.digest) {
+                blobs.extend(manifest.blobs().map(|blob| blob.digest.clone()));
+            }
+            blobs.push(entry.digest);
+        }
+        blobs
+    }
+
+    /// The content of lists that names stand for in `before`, and none any more.
+    pub(super) fn orphaned_index_blobs(
+        &self,
+        before: &Records,
+        after: &Records,
+    ) -> BTreeSet<String> {
+        let retained: BTreeSet<&String> = after.lists.values().collect();
+        let orphaned = before.lists.values().filter(|index| !retained.contains(index));
+        orphaned.flat_map(|index| self.index_blobs(index)).collect()
+    }
+
+    /// Removes content that nothing needs.
+    pub(super) fn remove_unreferenced(&self, candidates: &BTreeSet<String>) -> Result<()> {
+        if candidates.is_empty() {
+            return Ok(());
+        }
+        let (needed, _) = self.referenced_content(&self.catalog.records());
+        let unneeded = candidates.iter().filter(|digest| !needed.contains(*digest));
+        unneeded.into_iter().try_for_each(|digest| self.blobs.remove(digest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::NewImage;
+    use crate::image::tests::fixture::{RawTar, count, load, store};
+
+    #[tokio::test]
+    async fn manifest_list_lifecycle() {
+        let (dir, store) = store().await;
+        load(&store, "app:1", &RawTar::default().file("a", b"a").finish()).await;
+        let native = store.get("app:1").await.unwrap();
+        let platform: Platform = "linux/riscv64".parse().unwrap();
+        let new = NewImage { platform: Some(platform.clone()), ..NewImage::default() };
+        let other = store.assemble(new, native.layers.clone(), Vec::new()).await.unwrap();
+        let spec = |id: &str| IndexEntrySpec { image: id.to_owned(), ..IndexEntrySpec::default() };
+        let images = vec![spec(&native.id), spec(&other.id)];
+        let digest = store.create_index("both:1", images, false).await.unwrap();
+
+        assert_eq!(store.get("both:1").await.unwrap().id, native.id);
+        assert_eq!(store.get_for_platform("both:1", &platform).await.unwrap().id, other.id);
+        assert_eq!(store.list().await.unwrap().len(), 1, "the other one has no name of its own");
+        let distribution = store.distribution("both:1", None, None).await.unwrap();
+        assert_eq!((&distribution.digest, distribution.platforms.len()), (&digest, 2));
+        assert_eq!(
+            store.distribution(&format!("both:1@{digest}"), None, None).await.unwrap(),
+            distribution
+        );
+
+        // An archive has all of them, and gives them back together.
+        let archive = store.save(&["both:1".into()], Vec::new()).await.unwrap();
+        let (_dir, other_store) = crate::image::tests::fixture::store().await;
+        let loaded = other_store.load(std::io::Cursor::new(archive)).await.unwrap();
+        assert_eq!((loaded.len(), loaded[0].reference.as_deref()), (1, Some("both:1")));
+        assert_eq!(other_store.get_for_platform("both:1", &platform).await.unwrap().id, other.id);
+        assert_eq!(other_store.distribution("both:1", None, None).await.unwrap().digest, digest);
+
+        let variant = IndexEntrySpec { variant: "v9".into(), ..spec(&other.digest) };
+        let amended = store.create_index("both:1", vec![variant], true).await.unwrap();
+        assert_ne!(amended, digest);
+        store.tag("both:1", "same:1").await.unwrap();
+        for name in ["app:1", "both:1"] {
+            store.remove(name, false, [].into()).await.unwrap();
+        }
+        assert_eq!(store.get_for_platform("same:1", &platform).await.unwrap().id, other.id);
+        store.remove("same:1", false, [].into()).await.unwrap();
+        assert_eq!(count(&dir.path().join("images/blobs/sha256")), 0);
+    }
+}

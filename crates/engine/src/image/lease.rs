@@ -1,0 +1,128 @@
+//! Makes images layer by layer, as builds do. The layers belong to no image until the last step.
+
+use std::io::{self, PipeWriter};
+use std::sync::Arc;
+
+use super::compression::Compression;
+use super::config::{ConfigFile, History, RootFs};
+use super::error::{IoContext, Result};
+use super::manifest::{Descriptor, Image, Layer, Platform};
+use super::new_image::NewImage;
+use super::{ImageStore, Inner};
+
+/// All that an image is made of.
+#[derive(Clone, Debug, Default)]
+pub struct ImageParts {
+    pub new: NewImage,
+    pub layers: Vec<Layer>,
+    pub history: Vec<History>,
+}
+
+/// Keeps layers that no image has yet, until it is dropped.
+#[derive(Debug)]
+pub struct LayerLease {
+    inner: Arc<Inner>,
+    id: u64,
+}
+
+impl LayerLease {
+    /// Keeps these as well.
+    pub fn add(&self, layers: &[Layer]) {
+        let mut leases = self.inner.leases.lock();
+        leases.entry(self.id).or_default().extend_from_slice(layers);
+    }
+}
+
+impl Drop for LayerLease {
+    fn drop(&mut self) {
+        self.inner.leases.lock().remove(&self.id);
+    }
+}
+
+impl ImageStore {
+    /// Begins to keep layers.
+    pub fn lease(&self) -> LayerLease {
+        let mut leases = self.inner.leases.lock();
+        let id = leases.last_key_value().map_or(0, |(last, _)| last + 1);
+        leases.insert(id, Vec::new());
+        LayerLease { inner: self.inner.clone(), id }
+    }
+
+    /// Makes a layer on top of others, whose archive `write` writes. `None` if that has no entries.
+    pub async fn add_layer(
+        &self,
+        parents: &[Layer],
+        lease: &LayerLease,
+        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
+    ) -> Result<Option<Layer>> {
+        let parent = parents.last().map(|layer| layer.chain_id.clone());
+        // Nothing removes it before it is held.
+        let lock = self.inner.catalog_lock.clone();
+        let guard = Arc::new(());
+        let alive = Arc::downgrade(&guard);
+        let staged = self.with_inner(move |inner| inner.stage_layer(write, alive)).await?;
+        drop(guard);
+        let Some(staged) = staged else { return Ok(None) };
+        let _lock = lock.lock_owned().await;
+        let (digest, size) = self.with_inner(move |inner| inner.blobs.commit(staged)).await?;
+        let chain_id = Layer::compute_chain_id(parent.as_deref(), &digest);
+        let layer = Layer { diff_id: digest.clone(), digest, size, chain_id };
+        lease.add(std::slice::from_ref(&layer));
+        Ok(Some(layer))
+    }
+
+    /// Makes an image of layers that are here.
+    pub async fn assemble(
+        &self,
+        new: NewImage,
+        layers: Vec<Layer>,
+        history: Vec<History>,
+    ) -> Result<Image> {
+        let names = new.names()?;
+        self.with_catalog_lock(move |inner| {
+            let digest = inner.assemble(new, &layers, history)?;
+            inner.record(&digest, &names)
+        })
+        .await
+    }
+}
+
+impl Inner {
+    /// Stores the documents of an image whose layers are here, and gives the digest of its manifest.
+    pub(super) fn assemble(
+        &self,
+        new: NewImage,
+        layers: &[Layer],
+        history: Vec<History>,
+    ) -> Result<String> {
+        let platform = new.platform.unwrap_or_else(Platform::host);
+        let config = ConfigFile {
+            architecture: platform.architecture,
+            os: platform.os,
+            variant: platform.variant,
+            created: new.created,
+            config: new.config,
+            rootfs: RootFs {
+                kind: "layers".to_owned(),
+                diff_ids: layers.iter().map(|layer| layer.diff_id.clone()).collect(),
+            },
+            history,
+        };
+        let descriptors = layers.iter().map(|layer| self.descriptor(layer));
+        let descriptors = descriptors.collect::<Result<_>>()?;
+        Ok(self.store_documents(&config, &new.origin, descriptors)?.0)
+    }
+
+    fn descriptor(&self, layer: &Layer) -> Result<Descriptor> {
+        let format = if layer.digest == layer.diff_id {
+            Compression::None
+        } else {
+            let (mut blob, _) = self.blobs.open_blob(&layer.digest)?;
+            let mut head = [0; 8];
+            let context = || format!("read layer {}", layer.digest);
+            let read = io::Read::read(&mut blob, &mut head).context(context)?;
+            Compression::detect(&head[..read]).context(context)?
+        };
+        Ok(Descriptor::new(format.layer_media_type(), layer.digest.clone(), layer.size))
+    }
+}

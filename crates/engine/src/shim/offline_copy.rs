@@ -1,0 +1,125 @@
+//! Runs a file action in a stopped container.
+//!
+//! A child process gets a temporary copy of the container's environment: private namespaces, the container's mounts, and a
+//! cgroup with its device rules. From there on it is confined by [`files`] like the helper in a running container.
+
+use std::fs;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+use nix::mount::MsFlags;
+use nix::sched::CloneFlags;
+use nix::sys::signal::Signal;
+use nix::sys::wait::{WaitStatus, waitpid};
+use pathrs::Root;
+
+use super::open_tree::SharedTrees;
+use super::process::Confinement;
+use super::setup::launch::{self, Channel};
+use super::setup::mounts::{self, Sources};
+use super::setup::{fill_volumes, namespaces, rootfs};
+use super::{files, seccomp};
+use crate::cgroup;
+use crate::plan::{Plan, SeccompFilter, file};
+use crate::spec::{NetworkMode, Resources, Sharing};
+use crate::wire::FileAction;
+
+/// Performs `action`, a [`FileAction`] as JSON, and returns the exit code. Errors are written to standard error.
+pub fn run(dir: &Path, run: &Path, action: &str) -> i32 {
+    let action = serde_json::from_str(action).map_err(|e| format!("read the request: {e}"));
+    exit_code(action.and_then(|action| supervise(&helper_plan(dir)?, run, &action)))
+}
+
+fn exit_code(result: Result<i32, String>) -> i32 {
+    result.unwrap_or_else(|reason| {
+        let _ = writeln!(std::io::stderr(), "{reason}");
+        1
+    })
+}
+
+/// Returns the container's plan without what only a running container has or needs.
+fn helper_plan(dir: &Path) -> Result<Plan, String> {
+    let text = fs::read(dir.join(file::PLAN)).map_err(|e| format!("read the plan: {e}"))?;
+    let plan: Plan = serde_json::from_slice(&text).map_err(|e| format!("read the plan: {e}"))?;
+    if plan.userns_root_id.is_some() {
+        return Err("the container has users of its own, and its files are only reached while it \
+                    runs"
+            .to_owned());
+    }
+    Ok(Plan {
+        cgroup: cgroup::file_helper(&plan.cgroup),
+        network: NetworkMode::None,
+        pid: Sharing::Private,
+        ipc: Sharing::Private,
+        cgroup_namespace: Sharing::Private,
+        resources: Resources::default(),
+        system_paths: false,
+        terminal: None,
+        // A custom profile is written for the container's command and may deny what the helper needs.
+        seccomp: if plan.seccomp == SeccompFilter::None {
+            SeccompFilter::None
+        } else {
+            SeccompFilter::Default
+        },
+        ..plan
+    })
+}
+
+/// Mounts the root filesystem, runs the action in a child process and returns the child's exit code.
+fn supervise(plan: &Plan, run: &Path, action: &FileAction) -> Result<i32, String> {
+    fs::create_dir_all(run).map_err(|e| format!("create {}: {e}", run.display()))?;
+    // A helper that was killed leaves its cgroup behind.
+    cgroup::remove(&plan.cgroup).map_err(|e| format!("remove cgroup: {e}"))?;
+    let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
+    nix::sched::unshare(CloneFlags::CLONE_NEWNS)
+        .and_then(|()| nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>))
+        .map_err(|e| format!("unshare mounts: {e}"))?;
+    let root_path = rootfs::mount(plan, run, None)?;
+    if !matches!(action, FileAction::Export) {
+        // Copy-up comes first, as at the start: a volume that the action writes to is no longer empty.
+        let image = Root::open(&root_path).map_err(|e| format!("open root: {e}"))?;
+        fill_volumes(plan, &image, None).map_err(|failure| failure.message)?;
+    }
+    let status =
+        launch::spawn(plan, |parent| exit_code(run_helper(plan, &root_path, action, &parent)))
+            .and_then(|child| {
+                waitpid(child.pid, None).map_err(|e| format!("wait for helper: {e}"))
+            });
+    // If this fails, the next helper or the removal of the container tries again.
+    let _ = cgroup::remove(&plan.cgroup);
+    match status? {
+        WaitStatus::Exited(_, code) => Ok(code),
+        other => Err(format!("the file helper was terminated: {other:?}")),
+    }
+}
+
+/// Runs in the child process.
+fn run_helper(
+    plan: &Plan,
+    root: &Path,
+    action: &FileAction,
+    parent: &Channel,
+) -> Result<i32, String> {
+    // The engine cancels an action by killing the parent. The notification fails if that has already happened.
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(|e| format!("prctl: {e}"))?;
+    parent.notify()?;
+    let confinement = Confinement {
+        filter: seccomp::load(plan, &plan.capabilities)?,
+        capabilities: Vec::new(),
+        no_new_privileges: false,
+        notifier: None,
+    };
+    namespaces::enter(plan)?;
+    let filesystem = mounts::Filesystem::new(plan, root)?;
+    // An export contains no volumes, and must not contain new mount points for them.
+    if !matches!(action, FileAction::Export) {
+        let shared = SharedTrees::default();
+        filesystem.mount_all(Sources { secrets: Vec::new(), users: None, shared: &shared })?;
+        // Clients copy into the working directory before the first start. An invalid one is reported by the start.
+        let _ = filesystem.create_workdir();
+    }
+    filesystem.enter()?;
+    launch::close_descriptors_except(&[parent.as_raw_fd()]);
+    Ok(files::confine(action, confinement).map_err(|failure| failure.message)?.run())
+}

@@ -1,0 +1,250 @@
+//! Compiles a system call filter from a user's profile, in the format of Docker's seccomp profiles. What is not supported is
+//! refused. Calls that the installed library does not know are left out, because profiles are written for more than one kernel.
+
+use libseccomp::{
+    ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall,
+};
+use serde::Deserialize;
+
+/// A profile, with a rule for each call and a default for all others.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Profile {
+    default_action: String,
+    default_errno_ret: Option<u32>,
+    #[serde(default)]
+    architectures: Option<Vec<String>>,
+    #[serde(default)]
+    arch_map: Option<Vec<Architecture>>,
+    #[serde(default)]
+    syscalls: Option<Vec<Rule>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Architecture {
+    architecture: String,
+    #[serde(default)]
+    sub_architectures: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Rule {
+    /// Older profiles have one name for each rule.
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    names: Option<Vec<String>>,
+    action: String,
+    errno_ret: Option<u32>,
+    #[serde(default)]
+    args: Option<Vec<Argument>>,
+    #[serde(default)]
+    includes: Option<Condition>,
+    #[serde(default)]
+    excludes: Option<Condition>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Argument {
+    index: u32,
+    value: u64,
+    #[serde(default)]
+    value_two: u64,
+    op: String,
+}
+
+/// The containers and hosts to which a rule applies.
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct Condition {
+    caps: Option<Vec<String>>,
+    arches: Option<Vec<String>>,
+    min_kernel: Option<String>,
+}
+
+/// The container and host on which the filter will run.
+pub struct Host<'a> {
+    pub capabilities: &'a [String],
+    /// The release as in uname(2).
+    pub kernel: &'a str,
+}
+
+/// Compiles the profile `text`.
+pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
+    let profile: Profile =
+        serde_json::from_str(text).map_err(|e| format!("invalid profile: {e}"))?;
+    let default = action(&profile.default_action, profile.default_errno_ret)?;
+    let to_message = |error: libseccomp::error::SeccompError| error.to_string();
+    let mut context = ScmpFilterContext::new(default).map_err(to_message)?;
+    for arch in architectures(&profile)? {
+        context.add_arch(arch).map_err(to_message)?;
+    }
+    for rule in profile.syscalls.iter().flatten().filter(|rule| rule.applies(host)) {
+        let action = action(&rule.action, rule.errno_ret.or(profile.default_errno_ret))?;
+        let args = rule.args.iter().flatten().map(compare).collect::<Result<Vec<_>, _>>()?;
+        // The library refuses rules with the same action as the default.
+        if action == default {
+            continue;
+        }
+        let names = rule.names.iter().flatten().chain(Some(&rule.name).filter(|n| !n.is_empty()));
+        for name in names {
+            let Ok(call) = ScmpSyscall::from_name(name) else { continue };
+            let result = context.add_rule_conditional(action, call, &args);
+            result.map_err(|error| format!("rule for {name}: {error}"))?;
+        }
+    }
+    Ok(context)
+}
+
+fn action(name: &str, errno: Option<u32>) -> Result<ScmpAction, String> {
+    let number = errno.map_or(libc::EPERM, |number| i32::try_from(number).unwrap_or(libc::EPERM));
+    match ScmpAction::from_str(name, Some(number)) {
+        Ok(ScmpAction::Notify) | Err(_) => Err(format!("action {name:?} is not supported")),
+        Ok(action) => Ok(action),
+    }
+}
+
+fn compare(argument: &Argument) -> Result<ScmpArgCompare, String> {
+    let op = argument.op.parse();
+    let (op, datum) = match op {
+        Ok(ScmpCompareOp::MaskedEqual(_)) => {
+            (ScmpCompareOp::MaskedEqual(argument.value), argument.value_two)
+        }
+        Ok(op) => (op, argument.value),
+        Err(_) => return Err(format!("comparison {:?} is not supported", argument.op)),
+    };
+    match argument.index {
+        0..6 => Ok(ScmpArgCompare::new(argument.index, op, datum)),
+        other => Err(format!("a call has no argument {other}: want 0 to 5")),
+    }
+}
+
+/// The architectures besides the host's own: those that the profile lists, or those in the map's entry for the host.
+fn architectures(profile: &Profile) -> Result<Vec<ScmpArch>, String> {
+    let parse = |name: &String| {
+        name.parse::<ScmpArch>().map_err(|_| format!("architecture {name:?} is not known"))
+    };
+    let listed = profile.architectures.iter().flatten().map(parse);
+    let mut all = listed.collect::<Result<Vec<_>, _>>()?;
+    for entry in profile.arch_map.iter().flatten() {
+        if parse(&entry.architecture).is_ok_and(|arch| arch == ScmpArch::native()) {
+            all.extend(
+                entry.sub_architectures.iter().flatten().filter_map(|name| parse(name).ok()),
+            );
+        }
+    }
+    Ok(all)
+}
+
+impl Rule {
+    fn applies(&self, host: &Host<'_>) -> bool {
+        let included = self.includes.as_ref().is_none_or(|condition| condition.matches_all(host));
+        included && !self.excludes.as_ref().is_some_and(|condition| condition.matches_any(host))
+    }
+}
+
+impl Condition {
+    /// Whether everything in the condition is true.
+    fn matches_all(&self, host: &Host<'_>) -> bool {
+        self.caps.iter().flatten().all(|name| host.capabilities.contains(name))
+            && self
+                .arches
+                .as_ref()
+                .is_none_or(|names| names.is_empty() || includes_host_arch(names))
+            && self
+                .min_kernel
+                .as_ref()
+                .is_none_or(|minimum| version(host.kernel) >= version(minimum))
+    }
+
+    /// Whether anything in the condition is true.
+    fn matches_any(&self, host: &Host<'_>) -> bool {
+        self.caps.iter().flatten().any(|name| host.capabilities.contains(name))
+            || self.arches.as_ref().is_some_and(|names| includes_host_arch(names))
+            || self
+                .min_kernel
+                .as_ref()
+                .is_some_and(|minimum| version(host.kernel) >= version(minimum))
+    }
+}
+
+/// Whether this host's architecture is among `names`, which are those of Go.
+fn includes_host_arch(names: &[String]) -> bool {
+    let host_arch = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        "x86" => "386",
+        "powerpc64" => "ppc64le",
+        other => other,
+    };
+    names.iter().any(|name| name == host_arch)
+}
+
+/// The first two numbers of a release: 4 and 8 in `4.8.0-52-generic`.
+fn version(text: &str) -> (u32, u32) {
+    let mut numbers =
+        text.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build_with(profile: &str, capabilities: &[&str]) -> Result<ScmpFilterContext, String> {
+        let capabilities: Vec<String> = capabilities.iter().map(|c| (*c).to_owned()).collect();
+        build(profile, &Host { capabilities: &capabilities, kernel: "6.1.0-18-amd64" })
+    }
+
+    #[test]
+    fn compiles_docker_format_profile() {
+        let profile = r#"{
+            "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": 38,
+            "archMap": [
+                {"architecture": "SCMP_ARCH_X86_64", "subArchitectures": ["SCMP_ARCH_X86"]}
+            ],
+            "syscalls": [
+                {"names": ["read", "no_such_call"], "action": "SCMP_ACT_ALLOW", "args": null},
+                {"name": "mkdir", "action": "SCMP_ACT_ERRNO", "errnoRet": 1, "comment": "old form"},
+                {
+                    "names": ["clone"],
+                    "action": "SCMP_ACT_ALLOW",
+                    "args": [{"index": 0, "value": 2114060288, "op": "SCMP_CMP_MASKED_EQ"}],
+                    "excludes": {"caps": ["CAP_SYS_ADMIN"]}
+                }
+            ]
+        }"#;
+        let (plain, admin) = (build_with(profile, &[]), build_with(profile, &["CAP_SYS_ADMIN"]));
+        let size = |context: ScmpFilterContext| {
+            let mut file = tempfile::tempfile().unwrap();
+            context.export_bpf(&file).unwrap();
+            std::io::Seek::stream_position(&mut file).unwrap()
+        };
+        assert!(size(plain.unwrap()) > size(admin.unwrap()), "the rule for clone is left out");
+    }
+
+    #[test]
+    fn rejects_unsupported_profiles() {
+        let error_for = |profile: &str| build_with(profile, &[]).map(drop).unwrap_err();
+        assert!(error_for("{}").contains("defaultAction"));
+        let notify = r#"{"defaultAction": "SCMP_ACT_NOTIFY"}"#;
+        assert_eq!(error_for(notify), "action \"SCMP_ACT_NOTIFY\" is not supported");
+        let call = r#"{"names": ["read"], "action": "SCMP_ACT_KILL",
+                       "args": [{"index": 7, "value": 1, "op": "SCMP_CMP_EQ"}]}"#;
+        let profile = format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{call}]}}"#);
+        assert_eq!(error_for(&profile), "a call has no argument 7: want 0 to 5");
+    }
+
+    #[test]
+    fn conditions_match_capabilities_arch_and_kernel() {
+        let host = Host { capabilities: &["CAP_BPF".to_owned()], kernel: "6.1.0-18-amd64" };
+        let condition = |text: &str| serde_json::from_str::<Condition>(text).unwrap();
+        assert!(condition(r#"{"caps": ["CAP_BPF"], "minKernel": "4.8"}"#).matches_all(&host));
+        assert!(!condition(r#"{"minKernel": "6.10"}"#).matches_all(&host));
+        assert!(!condition(r#"{"arches": ["s390x"]}"#).matches_all(&host));
+        assert!(condition("{}").matches_all(&host) && !condition("{}").matches_any(&host));
+    }
+}

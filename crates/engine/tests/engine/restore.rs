@@ -1,0 +1,216 @@
+//! Containers outlive the engine, and a new engine finds them as they are.
+
+use std::process::Command;
+use std::time::Duration;
+
+use swarm_engine::image::RegistryAccess;
+use swarm_engine::{Engine, EngineConfig, ExecSpec, Phase};
+
+use crate::node::{DEADLINE, node, sh};
+
+#[tokio::test]
+async fn restores_running_container_and_continues_log() {
+    let Some(mut node) = node().await else { return };
+    let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
+    let container = node.run(sh(script)).await;
+    node.wait_for_output(&container, "before").await;
+    let before = node.engine.inspect(&container.id).unwrap();
+    node.reopen().await;
+    let after = node.engine.inspect(&container.name).unwrap();
+    assert_eq!(after.phase, Phase::Running);
+    assert_eq!(after.pid, before.pid);
+    assert!(after.started_at.is_some());
+    let cmd = ["touch", "/go"].map(str::to_owned).to_vec();
+    let exec = swarm_engine::ExecSpec { cmd, ..Default::default() };
+    node.engine.exec(&container.id, exec).await.unwrap();
+    assert_eq!(node.wait(&container).await.code, 6);
+    assert_eq!(node.output(&container).await, "before\nafter\n");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn reports_exit_that_occurred_before_restore() {
+    let Some(mut node) = node().await else { return };
+    let container = node.run(sh("read x < /fifo; exit 11")).await;
+    let unstarted = node.create(sh("exit 12")).await;
+    let state = node.engine.inspect(&container.id).unwrap();
+    // The old engine's tasks end with it; the container ends while nobody looks.
+    let config = node.config.clone();
+    let exit = config.root.join("containers").join(&state.id).join("exit.json");
+    tokio::time::timeout(DEADLINE, async {
+        let mut tick = tokio::time::interval(Duration::from_millis(5));
+        while !exit.exists() {
+            tick.tick().await;
+        }
+    })
+    .await
+    .expect("the exit is written");
+    node.reopen().await;
+    let phase = node.engine.inspect(&container.id).unwrap().phase;
+    let Phase::Exited(status) = phase else { panic!("{phase:?}") };
+    assert!(status.code != 0 && !status.node_restarted, "{status:?}");
+    assert_eq!(node.engine.inspect(&unstarted.id).unwrap().phase, Phase::Created);
+    node.engine.start(&unstarted.id).await.unwrap();
+    assert_eq!(node.wait(&unstarted).await.code, 12);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn killed_shim_terminates_container_with_error() {
+    let Some(node) = node().await else { return };
+    let container = node.run(sh("sleep 1000")).await;
+    // SAFETY: plain numbers; the process is this test's own shim.
+    unsafe { libc::kill(node.shim_pid(&container), libc::SIGKILL) };
+    let status = node.wait(&container).await;
+    assert_eq!(status.error.as_deref(), Some("its shim was killed"));
+    assert!(node.cgroups().is_empty());
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn recreates_container_that_was_never_set_up() {
+    let Some(mut node) = node().await else { return };
+    let spec = || swarm_engine::ContainerSpec { name: "web".into(), ..sh("exit 7") };
+    let first = node.create(spec()).await;
+    node.engine.stop(&first.id, None, None).await.unwrap();
+    // What is left now is what a daemon leaves that is killed before it starts the shim.
+    let dir = node.config.root.join("containers").join(&first.id);
+    std::fs::remove_file(dir.join("exit.json")).unwrap();
+    std::fs::remove_file(node.config.run_dir.join(&first.id[..16]).join("pid")).unwrap();
+    node.reopen().await;
+    assert!(!dir.exists());
+    assert_eq!(node.run_to_exit(spec()).await.0.code, 7);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn stops_container_with_unresponsive_shim() {
+    let Some(node) = node().await else { return };
+    let container = node.run(sh("sleep 1000")).await;
+    // SAFETY: plain numbers; the process is this test's own shim.
+    unsafe { libc::kill(node.shim_pid(&container), libc::SIGSTOP) };
+    let stop = node.engine.stop(&container.id, None, Some(Duration::ZERO));
+    let status = tokio::time::timeout(DEADLINE, stop).await.expect("ends in time").unwrap();
+    assert_eq!(status.error.as_deref(), Some("its shim was killed"));
+    assert!(node.cgroups().is_empty());
+    node.clear().await;
+}
+
+/// Names the directory in which the process below is to act as a daemon.
+const DAEMON_DIR: &str = "SWARM_ENGINE_TEST_DAEMON";
+
+fn daemon_config(dir: &std::path::Path) -> EngineConfig {
+    EngineConfig {
+        root: dir.join("root"),
+        run_dir: dir.join("run"),
+        shim: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        cgroup_parent: std::fs::read_to_string(dir.join("cgroup")).unwrap(),
+        registries: RegistryAccess::default(),
+    }
+}
+
+#[tokio::test]
+async fn helper_daemon() {
+    // Only a part in the next test; alone it has nothing to do.
+    let Some(dir) = std::env::var_os(DAEMON_DIR).map(std::path::PathBuf::from) else { return };
+    let Some(node) = node().await else { return };
+    let engine = Engine::open(daemon_config(&dir)).await.unwrap();
+    let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
+    let layers = vec![dir.join("layer")];
+    let rootfs = swarm_engine::Rootfs { layers, ..node.rootfs() };
+    let container = engine.create_on(sh(script), rootfs).await.unwrap();
+    engine.start(&container.id).await.unwrap();
+    std::fs::write(dir.join("partial"), &container.id).unwrap();
+    std::fs::rename(dir.join("partial"), dir.join("ready")).unwrap();
+    std::future::pending::<()>().await;
+}
+
+#[tokio::test]
+async fn container_outlives_killed_daemon() {
+    let Some(mut node) = node().await else { return };
+    let dir = node.dir().join("daemon");
+    std::fs::create_dir(&dir).unwrap();
+    std::fs::rename(node.dir().join("layer"), dir.join("layer")).unwrap();
+    std::fs::write(dir.join("cgroup"), &node.config.cgroup_parent).unwrap();
+    let mut daemon = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "adoption::a_daemon_that_waits_to_be_killed"])
+        .env(DAEMON_DIR, &dir)
+        // What it makes for itself, nobody else removes when it is killed.
+        .env("TMPDIR", &dir)
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .unwrap();
+    let ready = tokio::time::timeout(DEADLINE, async {
+        let mut tick = tokio::time::interval(Duration::from_millis(5));
+        while !dir.join("ready").exists() {
+            tick.tick().await;
+        }
+    })
+    .await;
+    daemon.kill().unwrap();
+    daemon.wait().unwrap();
+    ready.expect("the daemon runs a container in time");
+    let id = std::fs::read_to_string(dir.join("ready")).unwrap();
+    node.config = daemon_config(&dir);
+    node.reopen().await;
+    assert_eq!(node.engine.inspect(&id).unwrap().phase, Phase::Running);
+    let cmd = ["touch", "/go"].map(str::to_owned).to_vec();
+    node.engine.exec(&id, ExecSpec { cmd, ..ExecSpec::default() }).await.unwrap();
+    let container = swarm_engine::Container { name: id[..12].to_owned(), id };
+    assert_eq!(node.wait(&container).await.code, 6);
+    assert_eq!(node.output(&container).await, "before\nafter\n");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn engine_opens_despite_invalid_container_dirs() {
+    let Some(mut node) = node().await else { return };
+    let (intact, corrupt) = (node.run(sh("sleep 1000")).await, node.run(sh("sleep 1000")).await);
+    let containers = node.config.root.join("containers");
+    std::fs::write(containers.join("stdin"), "").unwrap();
+    std::fs::create_dir(containers.join("lost+found")).unwrap();
+    std::fs::write(containers.join(&corrupt.id).join("record.json"), "{").unwrap();
+    node.reopen().await;
+    let ids: Vec<String> = node.engine.list().into_iter().map(|state| state.id).collect();
+    assert_eq!(ids, [intact.id]);
+    assert_eq!(node.cgroups().iter().filter(|group| group.ends_with(&corrupt.id)).count(), 0);
+    for name in ["stdin", "lost+found", &corrupt.id] {
+        assert!(containers.join(name).exists(), "{name}");
+    }
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn unreadable_record_does_not_affect_container() {
+    let Some(mut node) = node().await else { return };
+    let container = node.run(sh("sleep 1000")).await;
+    let record = node.config.root.join("containers").join(&container.id).join("record.json");
+    let backup = node.dir().join("aside");
+    std::fs::rename(&record, &backup).unwrap();
+    // The kernel fails to read it, as it does from a bad disk.
+    std::fs::create_dir(&record).unwrap();
+    let error = Engine::open(node.config.clone()).await.err().unwrap().to_string();
+    assert!(error.starts_with(&format!("read {}: ", record.display())), "{error}");
+    std::fs::remove_dir(&record).unwrap();
+    std::fs::rename(&backup, &record).unwrap();
+    node.reopen().await;
+    assert_eq!(node.engine.inspect(&container.id).unwrap().phase, Phase::Running);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn lost_record_affects_only_its_container() {
+    let Some(mut node) = node().await else { return };
+    let containers = node.config.root.join("containers");
+    let intact = node.run(sh("sleep 1000")).await;
+    let (empty, missing) = (node.run(sh("sleep 1000")).await, node.run(sh("sleep 1000")).await);
+    std::fs::write(containers.join(&empty.id).join("record.json"), "").unwrap();
+    std::fs::remove_file(containers.join(&missing.id).join("record.json")).unwrap();
+    node.reopen().await;
+    let ids: Vec<String> = node.engine.list().into_iter().map(|state| state.id).collect();
+    assert_eq!(ids, std::slice::from_ref(&intact.id));
+    assert!(containers.join(&empty.id).exists());
+    let groups = node.cgroups();
+    assert!(groups.iter().all(|group| group.ends_with(&intact.id)), "{groups:?}");
+    node.clear().await;
+}

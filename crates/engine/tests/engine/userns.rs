@@ -1,0 +1,271 @@
+//! Containers whose users are not the host's.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command};
+
+use swarm_engine::spec::ExecSpec;
+use swarm_engine::{
+    ContainerSpec, EngineError, Mount, MountKind, NetworkMode, Propagation, SecretFile, Streams,
+    TerminalSize,
+};
+
+use crate::exec::command;
+use crate::node::{Node, node, sh};
+
+/// Ids that no other test uses.
+const BASE_ID: u32 = 0x4300_0000;
+
+/// A network that belongs to a user namespace of its own, for as long as its process lives.
+pub struct Network(Child);
+
+impl Network {
+    pub fn new() -> Self {
+        let mut command = Command::new("/bin/busybox");
+        command.args(["sleep", "1000"]);
+        // SAFETY: one system call, which allocates nothing.
+        unsafe {
+            command.pre_exec(|| match libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) {
+                0 => Ok(()),
+                _ => Err(std::io::Error::last_os_error()),
+            });
+        }
+        let network = Self(command.spawn().unwrap());
+        for map in ["uid_map", "gid_map"] {
+            let path = format!("/proc/{}/{map}", network.0.id());
+            fs::write(path, format!("0 {BASE_ID} 65536\n")).unwrap();
+        }
+        network
+    }
+
+    /// The container with users of its own.
+    pub fn with_userns(&self, spec: ContainerSpec) -> ContainerSpec {
+        let path = format!("/proc/{}/ns/net", self.0.id());
+        let network = NetworkMode::Namespace(path.into());
+        ContainerSpec { network, users: Some(BASE_ID), ..spec }
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub fn volume(name: &str, target: &str) -> Mount {
+    let (name, labels) = (name.to_owned(), BTreeMap::new());
+    let kind = MountKind::Volume {
+        name,
+        read_only: false,
+        nocopy: false,
+        labels,
+        options: BTreeMap::new(),
+    };
+    Mount { target: target.into(), kind }
+}
+
+pub fn bind(source: &Path, target: &str) -> Mount {
+    let (source, propagation) = (source.to_owned(), Propagation::Rprivate);
+    let kind = MountKind::Bind { source, read_only: false, propagation, recursive: true };
+    Mount { target: target.into(), kind }
+}
+
+#[tokio::test]
+async fn container_root_owns_image_but_is_unprivileged_on_host() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let script = "id -u; stat -c %u:%g / /data /etc /etc/hosts /dev /dev/shm /new/deep /tmp; \
+                touch /data/x /dev/x && echo >> /etc/hosts && chmod 700 /data && \
+                echo said > /dev/stdout; sleep 1000";
+    let mounts = vec![Mount {
+        target: "/tmp".into(),
+        kind: MountKind::Tmpfs { size: None, mode: None, options: Vec::new() },
+    }];
+    let workdir = Some("/new/deep".to_owned());
+    let container =
+        node.run(network.with_userns(ContainerSpec { mounts, workdir, ..sh(script) })).await;
+    node.wait_for_output(&container, "said").await;
+    let expected = "0\n0:0\n33:34\n0:0\n0:0\n0:0\n0:0\n0:0\n0:0\nsaid\n";
+    assert_eq!(node.output(&container).await, expected);
+    let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
+    assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), BASE_ID);
+    for group in node.cgroups() {
+        assert_eq!(fs::metadata(&group).unwrap().uid(), 0, "{}", group.display());
+    }
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn exec_tty_is_owned_by_exec_user() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let container = node.run(network.with_userns(sh("sleep 1000"))).await;
+    let streams = Streams { terminal: Some(TerminalSize::default()), ..Streams::default() };
+    for (user, owner) in [("root", "0:5"), ("web", "33:5")] {
+        let script = "stat -c %u:%g $(tty); echo said > $(tty)";
+        let command = command(script, Some(user));
+        let (code, output, _) = node.session(&container, command, streams).await;
+        assert_eq!((code, output), (0, format!("{owner}\r\nsaid\r\n")));
+    }
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn exec_and_init_share_user_namespace() {
+    let Some(mut node) = node().await else { return };
+    let network = Network::new();
+    let user = Some("web".to_owned());
+    let spec = ContainerSpec { user, init: true, ..sh("id; echo up; sleep 1000") };
+    let container = node.run(network.with_userns(spec)).await;
+    node.wait_for_output(&container, "up").await;
+    assert!(node.output(&container).await.starts_with("uid=33(web) gid=34"));
+    node.reopen().await;
+    let run = async |script: &str, user: Option<&str>| {
+        let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
+        let spec = ExecSpec { cmd, user: user.map(str::to_owned), ..ExecSpec::default() };
+        let result = node.engine.exec(&container.id, spec).await.unwrap();
+        String::from_utf8_lossy(&result.output).into_owned()
+    };
+    assert!(run("id", None).await.starts_with("uid=33(web) gid=34"));
+    let script = "touch /etc/new && stat -c %u:%g /etc/new && echo said > /dev/stdout";
+    assert_eq!(run(script, Some("root")).await, "0:0\nsaid\n");
+    assert!(run("cat /proc/self/uid_map", None).await.contains(&BASE_ID.to_string()));
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn volume_is_shared_with_and_without_userns() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    // One volume in another, and a place that is missing there.
+    let mounts = vec![volume("v", "/data"), volume("w", "/data/in/side")];
+    let spec = |script: &str| ContainerSpec { mounts: mounts.clone(), ..sh(script) };
+    let script = "stat -c %u:%g /data /data/sub /data/sub/file /data/in /data/in/side; \
+                touch /data/private && stat -c %u:%g /data/private";
+    let expected = "33:34\n0:0\n0:0\n0:0\n0:0\n0:0\n";
+    assert_eq!(node.run_to_exit(network.with_userns(spec(script))).await.1, expected);
+    let script = "stat -c %u:%g /data /data/sub/file /data/private; touch /data/plain";
+    assert_eq!(node.run_to_exit(spec(script)).await.1, "33:34\n0:0\n0:0\n");
+    let script = "stat -c %u:%g /data/plain; echo x >> /data/plain && echo wrote";
+    assert_eq!(node.run_to_exit(network.with_userns(spec(script))).await.1, "0:0\nwrote\n");
+    node.clear().await;
+    for name in ["v", "w"] {
+        node.engine.volumes().remove(name).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn bind_mounts_and_secrets_keep_owners() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("file"), "").unwrap();
+    chown(dir.path().join("file"), Some(33), Some(34)).unwrap();
+    let data = b"token".to_vec().into();
+    let target = "/run/secrets/token".into();
+    let files = vec![SecretFile { target, uid: 33, gid: 34, mode: 0o400, data }];
+    let mounts = vec![bind(dir.path(), "/bound"), bind(Path::new("/proc/version"), "/version")];
+    let script = "stat -c %u:%g /bound/file /run/secrets/token; touch /bound/new; \
+                cat /run/secrets/token; cat /version > /dev/null && echo";
+    let spec = ContainerSpec { mounts, files, ..sh(script) };
+    assert_eq!(node.run_to_exit(network.with_userns(spec)).await.1, "33:34\n33:34\ntoken\n");
+    assert_eq!(fs::metadata(dir.path().join("new")).unwrap().uid(), 0);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn sys_admin_applies_only_to_own_mounts() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let script = "mount -t tmpfs none /data && ls /data && echo mounted; \
+                umount /proc 2>/dev/null || echo kept";
+    let spec = ContainerSpec { cap_add: vec!["SYS_ADMIN".to_owned()], ..sh(script) };
+    assert_eq!(node.run_to_exit(network.with_userns(spec)).await.1, "mounted\nkept\n");
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn reports_unmapped_file_owner() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let mut rootfs = node.rootfs();
+    // A layer above has the file that counts.
+    let layer = node.dir().join("more");
+    fs::create_dir_all(layer.join("data/sub")).unwrap();
+    fs::write(layer.join("data/sub/file"), "").unwrap();
+    rootfs.layers.push(layer.clone());
+    let spec =
+        ContainerSpec { mounts: vec![volume("v", "/data")], ..sh("stat -c %u /data/sub/file") };
+    for (path, uid, gid, owner) in
+        [("data/sub/file", 70_000, 0, "user 70000"), ("data", 0, 1_000_000, "group 1000000")]
+    {
+        chown(layer.join(path), Some(uid), Some(gid)).unwrap();
+        let result = node.engine.create_on(network.with_userns(spec.clone()), rootfs.clone()).await;
+        let error = result.unwrap_err();
+        assert!(matches!(error, EngineError::Shim { .. }), "{error:?}");
+        let expected = format!(
+            "the image's /{path} belongs to {owner}, and a container with users of its own has \
+             only 0 to 65535: use --userns host"
+        );
+        assert!(error.to_string().ends_with(&expected), "{error}");
+        chown(layer.join(path), Some(0), Some(0)).unwrap();
+    }
+    let spec_for = |user: &str| ContainerSpec { user: Some(user.to_owned()), ..sh("true") };
+    let result =
+        node.engine.create_on(network.with_userns(spec_for("1000830000")), node.rootfs()).await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("user 1000830000:0 needs the id 1000830000, and"), "{error}");
+    chown(layer.join("data/sub/file"), Some(70_000), None).unwrap();
+    let container = node.engine.create_on(spec, rootfs).await.unwrap();
+    node.engine.start(&container.id).await.unwrap();
+    node.wait(&container).await;
+    assert_eq!(node.output(&container).await, "70000\n");
+    node.clear().await;
+    node.engine.volumes().remove("v").await.unwrap();
+}
+
+/// A folder with a file system of its own, until it is dropped.
+struct Ramfs(tempfile::TempDir);
+
+impl Ramfs {
+    fn mount() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let (kind, flags) = (Some("ramfs"), nix::mount::MsFlags::empty());
+        nix::mount::mount(kind, dir.path(), kind, flags, None::<&str>).unwrap();
+        Self(dir)
+    }
+}
+
+impl Drop for Ramfs {
+    fn drop(&mut self) {
+        let _ = nix::mount::umount2(self.0.path(), nix::mount::MntFlags::MNT_DETACH);
+    }
+}
+
+/// Nothing of it may remain that keeps it from being made with the host's users.
+async fn assert_rejected(node: &Node, spec: ContainerSpec, reason: &str) {
+    let name = "same".to_owned();
+    let spec = ContainerSpec { name, ..spec };
+    let error = node.engine.create_on(spec.clone(), node.rootfs()).await.unwrap_err();
+    assert!(matches!(error, EngineError::UserNamespace { .. }), "{error}");
+    assert!(error.to_string().contains(reason), "{error}");
+    let plain = ContainerSpec { users: None, network: NetworkMode::None, ..spec };
+    assert_eq!(node.run_to_exit(plain).await.0.code, 0);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn reports_why_userns_is_unavailable() {
+    let Some(node) = node().await else { return };
+    let network = Network::new();
+    let on_host = ContainerSpec { users: Some(BASE_ID), ..sh("true") };
+    assert_rejected(&node, on_host, "its network is the host's").await;
+    // The ids of ramfs cannot be mapped. Those of overlay can on newer kernels.
+    let ramfs = Ramfs::mount();
+    let bound = ContainerSpec { mounts: vec![bind(ramfs.0.path(), "/bound")], ..sh("true") };
+    assert_rejected(&node, network.with_userns(bound), "cannot map ids").await;
+}

@@ -1,0 +1,226 @@
+//! Guests: containers that a node's users run by themselves, in attachable networks. A node names all that it has, again whenever
+//! one comes or goes and with each new session, so an address that it does not need any more cannot stay taken.
+
+use prost::Message;
+use swarm_api::object::Stored;
+use swarm_api::{
+    ContainerAttachment, Driver, Network, Node, NodeRole, RejectedAttachment,
+    SyncAttachmentsRequest, SyncAttachmentsResponse, attachments_server, feature_gate, name,
+};
+use swarm_raft_store::{Store, Transaction, View};
+use tokio::sync::Mutex;
+use tonic::{Request, Response, Status};
+
+use super::network::find_overlap;
+use crate::clock::Clock;
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+use crate::identity::authorize::calling_node;
+use crate::reconcile::Connector;
+
+/// Encoded bytes of a node's guests, which every manager keeps: some thousand of them.
+const MAX_ATTACHMENT_BYTES: usize = 128 << 10;
+/// Maximum number of attachments per node. Admission compares them pairwise.
+const MAX_ATTACHMENTS: usize = 2048;
+/// Length of a container ID, in hexadecimal digits.
+const ID_DIGITS: usize = 64;
+
+/// The service for nodes.
+pub struct AttachmentService {
+    store: Store,
+    clock: Clock,
+    /// What gives guests their addresses, from the first one on. Locked while they are written down.
+    connector: Mutex<Option<Connector>>,
+}
+
+#[tonic::async_trait]
+impl attachments_server::Attachments for AttachmentService {
+    async fn sync_attachments(
+        &self,
+        request: Request<SyncAttachmentsRequest>,
+    ) -> Result<Response<SyncAttachmentsResponse>, Status> {
+        let node_id = calling_node(&request)?;
+        Ok(Response::new(self.sync(&node_id, request.into_inner()).await?))
+    }
+}
+
+impl AttachmentService {
+    pub fn new(store: Store, clock: Clock) -> Self {
+        Self { store, clock, connector: Mutex::default() }
+    }
+
+    /// Writes down the guests of a node, and gives the new ones their addresses.
+    pub(crate) async fn sync(
+        &self,
+        node_id: &str,
+        request: SyncAttachmentsRequest,
+    ) -> Result<SyncAttachmentsResponse, ApiError> {
+        let bytes: usize = request.attachments.iter().map(Message::encoded_len).sum();
+        if bytes > MAX_ATTACHMENT_BYTES {
+            return Err(ApiError::Invalid(format!(
+                "node {node_id} has too many containers in networks of the cluster: they are \
+                 described with {bytes} bytes, of which at most {MAX_ATTACHMENT_BYTES} are taken"
+            )));
+        }
+        if request.attachments.len() > MAX_ATTACHMENTS {
+            return Err(ApiError::Invalid(format!(
+                "node {node_id} has too many containers in attachable networks: the limit is \
+                 {MAX_ATTACHMENTS} attachments"
+            )));
+        }
+        let mut connector = self.connector.lock().await;
+        if connector.is_none() {
+            let view = self.store.view();
+            // Reading all tasks would block the runtime.
+            let read = tokio::task::spawn_blocking(move || Connector::new(&view)).await;
+            *connector = Some(read.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
+        }
+        let Some(connector) = connector.as_mut() else { return Err(ApiError::no_leader()) };
+        let apply = |tx: &mut Transaction| sync_attachments(tx, connector, node_id, &request);
+        self.store.transact(self.clock.now_nanos(), apply).await
+    }
+}
+
+fn sync_attachments(
+    tx: &mut Transaction,
+    connector: &mut Connector,
+    node_id: &str,
+    request: &SyncAttachmentsRequest,
+) -> Result<SyncAttachmentsResponse, ApiError> {
+    let view = tx.view().clone();
+    let node_removed = || ApiError::NodeRemoved(node_id.to_owned());
+    let node = view.get::<Node>(node_id).ok_or_else(node_removed)?;
+    let version = node.attachments_version;
+    if version != request.base_version {
+        return Ok(SyncAttachmentsResponse { version, outdated: true, ..Default::default() });
+    }
+    let (mut requested, mut desired, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
+    for attachment in &request.attachments {
+        match admit(&view, node, attachment, &desired) {
+            Ok(admitted) => {
+                requested.push(attachment);
+                desired.push(ContainerAttachment {
+                    claimed_at: claimed_at(&view, node, &admitted),
+                    ..admitted
+                });
+            }
+            Err(error) => rejected.push(rejection(attachment, error)),
+        }
+    }
+    let mut allocation = connector.sync_attachments(&view, node, desired);
+    let mut attachments = Vec::new();
+    for (attachment, result) in requested.into_iter().zip(allocation.results) {
+        match result {
+            Ok(attachment) => attachments.push(attachment),
+            Err(reason) => rejected.push(rejection(attachment, ApiError::Conflict(reason))),
+        }
+    }
+    if attachments == node.container_attachments {
+        return Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false });
+    }
+    let version = version + 1;
+    allocation.node.attachments_version = version;
+    allocation.networks.into_iter().try_for_each(|network| tx.update(network))?;
+    tx.update(allocation.node)?;
+    Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false })
+}
+
+/// Returns the store version from which the container has had its current names. Any change of them starts a new claim.
+fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64 {
+    let is_same = |stored: &&ContainerAttachment| {
+        (&stored.container_id, &stored.network_id, &stored.name, &stored.aliases)
+            == (
+                &attachment.container_id,
+                &attachment.network_id,
+                &attachment.name,
+                &attachment.aliases,
+            )
+    };
+    node.container_attachments
+        .iter()
+        .find(is_same)
+        .map_or(view.version() + 1, |stored| stored.claimed_at)
+}
+
+/// Validates the container's ID, name and aliases.
+fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiError> {
+    let id = &attachment.container_id;
+    if !(1..=ID_DIGITS).contains(&id.len()) || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let message =
+            format!("invalid container ID: expected up to {ID_DIGITS} hexadecimal digits");
+        return Err(ApiError::Invalid(message));
+    }
+    for name in std::iter::once(&attachment.name).chain(&attachment.aliases) {
+        name::validate_hostname(name).map_err(|error| ApiError::Invalid(error.to_string()))?;
+    }
+    let is_new = |alias: &String| {
+        !node.container_attachments.iter().any(|existing| existing.aliases.contains(alias))
+    };
+    let dotted = attachment.aliases.iter().find(|alias| alias.contains('.') && is_new(alias));
+    match dotted.filter(|_| node.role() == NodeRole::Worker) {
+        Some(alias) => Err(ApiError::Denied(format!(
+            "alias {alias} is not allowed on a worker, because it would shadow an external domain \
+             name: use an alias without dots, a service, or a container on a manager"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The guest with the network's id, if it may be there. `others` were admitted before.
+fn admit(
+    view: &View,
+    node: &Node,
+    attachment: &ContainerAttachment,
+    accepted: &[ContainerAttachment],
+) -> Result<ContainerAttachment, ApiError> {
+    let is_in = |other: &ContainerAttachment, network_id: &str| {
+        other.container_id == attachment.container_id && other.network_id == network_id
+    };
+    check_names(node, attachment)?;
+    // Whatever has become of the network since, it is there for those who are in it.
+    let exists =
+        node.container_attachments.iter().any(|existing| is_in(existing, &attachment.network_id));
+    if exists && !accepted.iter().any(|other| is_in(other, &attachment.network_id)) {
+        return Ok(attachment.clone());
+    }
+    require_support(view, std::iter::once(&feature_gate::CONTAINER_ATTACHMENTS))?;
+    let network = view.resolve::<Network>(&attachment.network_id)?;
+    let name = network.name();
+    if accepted.iter().any(|other| is_in(other, &network.id)) {
+        let message = format!("container {} is in network {name} already", attachment.name);
+        return Err(ApiError::AlreadyExists(message));
+    }
+    if !network.spec.as_ref().is_some_and(|spec| spec.attachable) {
+        return Err(ApiError::Denied(format!("network {name} not manually attachable")));
+    }
+    if network.driver() != Driver::Overlay {
+        let driver = network.driver().name();
+        return Err(ApiError::Unsupported(format!(
+            "network {name} is a {driver} network of the cluster: only services can be in it"
+        )));
+    }
+    if network.subnet.is_empty() {
+        return Err(ApiError::Unavailable(format!("network {name} has no subnet yet")));
+    }
+    let attached = accepted.iter().filter(|other| other.container_id == attachment.container_id);
+    let attached = attached.filter_map(|other| view.get::<Network>(&other.network_id));
+    if let Some((other, subnet, other_subnet)) = find_overlap(network, attached) {
+        return Err(ApiError::Conflict(format!(
+            "container {} cannot be in network {name} and in network {}: their subnets {subnet} and \
+             {other_subnet} overlap",
+            attachment.name,
+            other.name()
+        )));
+    }
+    Ok(ContainerAttachment { network_id: network.id.clone(), ..attachment.clone() })
+}
+
+fn rejection(attachment: &ContainerAttachment, error: ApiError) -> RejectedAttachment {
+    let status = Status::from(error);
+    RejectedAttachment {
+        container_id: attachment.container_id.clone(),
+        network_id: attachment.network_id.clone(),
+        code: status.code().into(),
+        reason: status.message().to_owned(),
+    }
+}

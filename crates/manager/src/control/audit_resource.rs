@@ -1,0 +1,118 @@
+//! What a request is about, if it is one that is recorded: every change, and what gives keys away.
+
+use std::any::Any;
+
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::stack_quota;
+
+/// Services that one entry names.
+const MAX_LISTED_SERVICES: usize = 20;
+
+macro_rules! subjects {
+    ($view:ident; $($request:ident($binding:ident) => $object:expr;)*) => {
+        /// Noun and name; `None` for a request that only looks.
+        pub fn of(request: &dyn Any, $view: &View) -> Option<String> {
+            $(if let Some($binding) = request.downcast_ref::<$request>() {
+                return Some($object);
+            })*
+            None
+        }
+
+        #[cfg(test)]
+        const AUDITED: &[&str] = &[$(stringify!($request)),*];
+    };
+}
+
+subjects! { view;
+    UpdateClusterRequest(_request) => "cluster".into();
+    GetUnlockKeyRequest(_request) => "unlock key".into();
+    GetRecoveryKeyRequest(_request) => "recovery key".into();
+    RotateRootCaRequest(_request) => "root certificate".into();
+    CreateApiClientRequest(request) => format!("client {}", request.name);
+    RemoveApiClientRequest(request) => format!("client {}", request.client);
+    GetRegistryRequest(_request) => "registry".into();
+    SetRegistryRequest(_request) => "registry".into();
+    SetStackQuotaRequest(request) => stack_quota::subject(&request.stack);
+    RemoveStackQuotaRequest(request) => stack_quota::subject(&request.stack);
+    UpdateNodeRequest(request) => node(view, &request.node_id);
+    RemoveNodeRequest(request) => node(view, &request.node);
+    CreateServiceRequest(request) => describe_new::<Service>(request.spec.as_ref().map(ServiceSpec::name));
+    UpdateServiceRequest(request) => describe_existing::<Service>(view, &request.service_id);
+    RemoveServiceRequest(request) => describe_existing::<Service>(view, &request.service);
+    BatchUpdateServicesRequest(request) => services(view, request);
+    ConnectTaskRequest(request) => format!("task {}", request.task);
+    DisconnectTaskRequest(request) => format!("task {}", request.task);
+    RebalanceRequest(_request) => "cluster".into();
+    CreateNetworkRequest(request) => describe_new::<Network>(spec_name(request.spec.as_ref(), |s| &s.annotations));
+    UpdateNetworkRequest(request) => describe_existing::<Network>(view, &request.network_id);
+    RemoveNetworkRequest(request) => describe_existing::<Network>(view, &request.network);
+    CreateSecretRequest(request) => describe_new::<Secret>(spec_name(request.spec.as_ref(), |s| &s.annotations));
+    UpdateSecretRequest(request) => describe_existing::<Secret>(view, &request.secret_id);
+    RemoveSecretRequest(request) => describe_existing::<Secret>(view, &request.secret);
+    CreateConfigRequest(request) => describe_new::<Config>(spec_name(request.spec.as_ref(), |s| &s.annotations));
+    UpdateConfigRequest(request) => describe_existing::<Config>(view, &request.config_id);
+    RemoveConfigRequest(request) => describe_existing::<Config>(view, &request.config);
+}
+
+fn spec_name<T>(spec: Option<&T>, annotations: fn(&T) -> &Option<Annotations>) -> Option<&str> {
+    Some(annotations(spec?).as_ref()?.name.as_str())
+}
+
+fn describe_new<T: Stored>(name: Option<&str>) -> String {
+    format!("{} {}", T::NOUN, name.unwrap_or_default())
+}
+
+fn describe_existing<T: Stored>(view: &View, reference: &str) -> String {
+    let name = view.resolve::<T>(reference).map(T::name);
+    format!("{} {}", T::NOUN, name.unwrap_or(reference))
+}
+
+fn node(view: &View, reference: &str) -> String {
+    format!("node {}", view.resolve::<Node>(reference).map_or(reference, Node::hostname))
+}
+
+fn services(view: &View, request: &BatchUpdateServicesRequest) -> String {
+    let created = request.creations.iter().filter_map(|request| request.spec.as_ref());
+    let created = created.map(|spec| spec.name().to_owned());
+    let updated = request.updates.iter().map(|request| &request.service_id);
+    let existing = updated.chain(request.removals.iter().map(|request| &request.service));
+    let name =
+        |id: &String| view.resolve::<Service>(id).map_or(id.as_str(), |s| s.name()).to_owned();
+    let mut names: Vec<String> = created.chain(existing.map(name)).collect();
+    let more = names.len().saturating_sub(MAX_LISTED_SERVICES);
+    names.truncate(MAX_LISTED_SERVICES);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    format!("service {}{more}", names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::authorize::{Effect, effect};
+
+    #[test]
+    fn every_audited_rpc_has_resource() {
+        let calls = swarm_api::rpc::all();
+        let control = calls.iter().filter(|rpc| rpc.service == "Control");
+        for rpc in control {
+            let call = rpc.path.rsplit('/').next().unwrap();
+            let is_audited = effect(&rpc.path) == Some(Effect::Audited);
+            let has_resource = AUDITED.contains(&format!("{call}Request").as_str());
+            assert_eq!(is_audited, has_resource, "{call}");
+        }
+    }
+
+    #[test]
+    fn describes_request_target() {
+        let view = View::default();
+        let remove = RemoveServiceRequest { service: "web".into() };
+        assert_eq!(of(&remove, &view).unwrap(), "service web");
+        let removals = vec![remove; MAX_LISTED_SERVICES + 2];
+        let change = BatchUpdateServicesRequest { removals, ..Default::default() };
+        assert!(of(&change, &view).unwrap().ends_with("web and 2 more"));
+        assert_eq!(of(&GetClusterRequest {}, &view), None);
+    }
+}

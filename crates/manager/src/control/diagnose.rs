@@ -1,0 +1,94 @@
+//! Asks nodes to test their networks, and collects what they find.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use swarm_api::peer_client::PeerClient;
+use swarm_api::*;
+use swarm_ca::Credentials;
+use swarm_raft_store::{Store, View};
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+
+use crate::error::ApiError;
+use crate::raft::discovery::cause;
+use crate::raft::managers::Managers;
+
+/// Nodes that are asked at the same time. Each listens on its links meanwhile.
+const MAX_CONCURRENCY: usize = 16;
+/// Longest wait for a node: testing a network takes about a second, and more when packets are lost.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The examination service.
+pub struct DiagnosticsService {
+    pub store: Store,
+    pub managers: Managers,
+    pub credentials: Credentials,
+}
+
+#[tonic::async_trait]
+impl diagnostics_server::Diagnostics for DiagnosticsService {
+    async fn diagnose_networks(
+        &self,
+        request: Request<DiagnoseNetworksRequest>,
+    ) -> Result<Response<DiagnoseNetworksResponse>, Status> {
+        self.managers.read_barrier().await.map_err(ApiError::from)?;
+        let DiagnoseNetworksRequest { networks, refresh } = request.into_inner();
+        let view = self.store.view();
+        let targets = probe_targets(&view, &networks)?;
+        let probes = targets.into_iter().map(|(network_id, node)| async move {
+            let (probe_result, error) = match self.probe(&network_id, &node, refresh).await {
+                Ok(probe_result) => (probe_result, String::new()),
+                Err(error) => (None, error),
+            };
+            NetworkDiagnosis { network_id, node_id: node.id, probe_result, error }
+        });
+        let diagnoses = stream::iter(probes).buffered(MAX_CONCURRENCY).collect().await;
+        Ok(Response::new(DiagnoseNetworksResponse { diagnoses }))
+    }
+}
+
+/// The networks of these names, each with the nodes that have it.
+fn probe_targets(view: &View, names: &[String]) -> Result<Vec<(String, Node)>, ApiError> {
+    let mut networks: Vec<&Network> = Vec::new();
+    for name in names {
+        networks.push(view.resolve::<Network>(name)?);
+    }
+    if names.is_empty() {
+        networks.extend(view.all::<Network>());
+    }
+    // Each repetition of a name would probe all of its nodes again.
+    let mut visited = BTreeSet::new();
+    networks.retain(|network| visited.insert(network.id.clone()));
+    let mut targets = Vec::new();
+    for network in networks {
+        let is_attached =
+            |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);
+        let nodes = view.all::<Node>().filter(is_attached);
+        targets.extend(nodes.map(|node| (network.id.clone(), node.clone())));
+    }
+    Ok(targets)
+}
+
+impl DiagnosticsService {
+    async fn probe(
+        &self,
+        network_id: &str,
+        node: &Node,
+        refresh: bool,
+    ) -> Result<Option<NetworkProbeResult>, String> {
+        if !node.is_ready() {
+            return Err("the node is down".into());
+        }
+        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
+        let channel =
+            self.credentials.peer_channel(addr, &node.id).map_err(|error| error.to_string())?;
+        let request = ProbeNetworkRequest { network_id: network_id.to_owned(), refresh };
+        match timeout(PROBE_TIMEOUT, PeerClient::new(channel).probe_network(request)).await {
+            Ok(Ok(response)) => Ok(response.into_inner().probe_result),
+            Ok(Err(status)) => Err(cause(&status)),
+            Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
+        }
+    }
+}

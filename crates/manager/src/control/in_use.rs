@@ -1,0 +1,44 @@
+//! Finds the services and tasks that use a network, secret or config. While there are any, it cannot be removed.
+
+use swarm_api::object::Stored;
+use swarm_api::{ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Task};
+use swarm_raft_store::View;
+
+/// Names of the services that use an object: those of `now`, and those whose update may return to a spec that contained it.
+pub fn services<'a>(
+    current: impl Iterator<Item = &'a Service>,
+    view: &'a View,
+    uses_object: impl Fn(&ServiceSpec) -> bool,
+) -> Vec<String> {
+    let mut names: Vec<String> = current.map(|s| s.name().to_owned()).collect();
+    for service in view.all::<Service>().filter(|s| s.is_updating()) {
+        let name = service.name();
+        if service.previous_spec.as_ref().is_some_and(&uses_object)
+            && !names.iter().any(|n| n == name)
+        {
+            names.push(name.to_owned());
+        }
+    }
+    names
+}
+
+/// Tasks that were connected to the network by hand, and are to go on.
+pub fn connected_tasks<'v>(view: &'v View, network_id: &'v str) -> impl Iterator<Item = &'v Task> {
+    let is_connected =
+        move |a: &NetworkAttachment| a.dynamic && !a.detaching && a.network_id == network_id;
+    // Tasks of a removed service are about to end.
+    let has_service = move |t: &Task| view.get::<Service>(&t.service_id).is_some();
+    let is_active = move |t: &Task| !t.is_terminal() && t.should_run() && has_service(t);
+    view.all::<Task>().filter(move |t| is_active(t) && t.networks.iter().any(is_connected))
+}
+
+/// Containers of no service that are in the network, each with its node.
+pub fn attached_containers<'v>(
+    view: &'v View,
+    network_id: &'v str,
+) -> impl Iterator<Item = (&'v Node, &'v ContainerAttachment)> {
+    let all = view
+        .all::<Node>()
+        .flat_map(|node| node.container_attachments.iter().map(move |g| (node, g)));
+    all.filter(move |(_, attachment)| attachment.network_id == network_id)
+}

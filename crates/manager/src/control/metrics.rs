@@ -1,0 +1,129 @@
+//! The cluster in numbers, as this manager knows it: for those who watch over it with programs.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
+    StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
+};
+use swarm_raft_store::{ReplicaMetrics, View};
+
+use super::operator::quota;
+use super::service::counts;
+
+/// Services that are told of one by one. Of more, these are the first by name: whoever collects numbers pays for each name.
+const MAX_SERVICES: usize = 2_000;
+
+/// How many there are of each kind.
+pub type Count<K> = BTreeMap<K, u64>;
+
+/// All numbers of one moment.
+#[derive(Debug, Default)]
+pub struct Metrics {
+    pub nodes: Count<(NodeState, NodeAvailability, NodeRole)>,
+    /// By their present state.
+    pub tasks: Count<TaskState>,
+    /// Services, by how far their last update is.
+    pub updates: Count<UpdateState>,
+    pub services: Vec<ServiceMetrics>,
+    /// Stored objects by kind.
+    pub objects: Count<&'static str>,
+    /// Limits and usage of the stack quotas.
+    pub quotas: Vec<StackQuotaStatus>,
+    pub raft: RaftMetrics,
+}
+
+/// One service.
+#[derive(Debug, Default)]
+pub struct ServiceMetrics {
+    pub name: String,
+    /// Tasks of jobs end: nothing is wrong when none runs.
+    pub is_job: bool,
+    pub counts: ServiceCounts,
+    /// What its tasks use. Only the leader knows it.
+    pub usage: Option<UsageSample>,
+}
+
+/// This manager as a member of the group.
+#[derive(Debug, Default)]
+pub struct RaftMetrics {
+    pub is_leader: bool,
+    pub members: u64,
+    /// Those that answer. Only the leader knows it.
+    pub reachable: Option<u64>,
+    pub replica: ReplicaMetrics,
+}
+
+impl Metrics {
+    /// Counts what `view` shows. `usage` is that of the services by their ids.
+    pub fn collect(view: &View, usage: &BTreeMap<String, UsageSample>, raft: RaftMetrics) -> Self {
+        let mut services: Vec<&Service> = view.all::<Service>().collect();
+        let updates = count(services.iter().map(|service| service.update_state()));
+        services.sort_by_key(|service| service.spec_name());
+        services.truncate(MAX_SERVICES);
+        let service = |service: &Service| ServiceMetrics {
+            name: service.spec_name().to_owned(),
+            is_job: service.is_job(),
+            counts: counts(view, service),
+            usage: usage.get(&service.id).copied(),
+        };
+        let kind = |node: &Node| {
+            let availability = node.spec.as_ref().map(|spec| spec.availability());
+            (node.state(), availability.unwrap_or_default(), node.role())
+        };
+        Self {
+            nodes: count(view.all::<Node>().map(kind)),
+            tasks: count(view.all::<Task>().map(Task::state)),
+            updates,
+            services: services.into_iter().map(service).collect(),
+            objects: BTreeMap::from([
+                objects::<Node>(view),
+                objects::<Service>(view),
+                objects::<Task>(view),
+                objects::<Network>(view),
+                objects::<Secret>(view),
+                objects::<Config>(view),
+            ]),
+            quotas: quota::statuses(view),
+            raft,
+        }
+    }
+}
+
+fn objects<T: Stored>(view: &View) -> (&'static str, u64) {
+    (T::NOUN, view.count::<T>() as u64)
+}
+
+fn count<K: Ord>(keys: impl Iterator<Item = K>) -> Count<K> {
+    let mut counts = Count::new();
+    for key in keys {
+        *counts.entry(key).or_default() += 1;
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::reconcile::tests::World;
+
+    use super::*;
+
+    #[test]
+    fn counts_objects_and_sorts_services_by_name() {
+        let mut world = World::new(&["a", "b"]);
+        world.service("web", 3, |_| {});
+        world.service("api", 1, |_| {});
+        world.run_passes();
+        let id = world.store.view().by_name::<Service>("web").unwrap().id.clone();
+        let usage = BTreeMap::from([(id, UsageSample { nano_cpus: 7, ..Default::default() })]);
+        let metrics = Metrics::collect(&world.store.view(), &usage, RaftMetrics::default());
+        assert_eq!(metrics.nodes.values().sum::<u64>(), 2);
+        assert_eq!(metrics.tasks.values().sum::<u64>(), 4);
+        assert_eq!(metrics.objects["service"], 2);
+        assert_eq!(metrics.updates, Count::from([(UpdateState::UpdateNone, 2)]));
+        let [api, web] = &metrics.services[..] else { panic!("{:?}", metrics.services) };
+        assert_eq!((api.name.as_str(), api.counts.desired, api.usage), ("api", 1, None));
+        assert_eq!((web.counts.desired, web.usage.unwrap().nano_cpus), (3, 7));
+    }
+}

@@ -1,0 +1,335 @@
+//! The engines of all nodes, for clients of any manager: finds the node, and passes the messages of the call on to it and back.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures::future::{self, Either};
+use futures::{Stream, StreamExt, stream};
+use swarm_api::feature_gate::API_CLIENTS;
+use swarm_api::impersonation::Impersonation;
+use swarm_api::node_engine_client::NodeEngineClient;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_ca::{Caller, Credentials};
+use swarm_raft_store::{Store, View};
+use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
+use tonic::transport::server::TcpConnectInfo;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::task::find;
+use crate::error::ApiError;
+use crate::identity::authorize::calling_client;
+use crate::raft::discovery::cause;
+use crate::raft::managers::Managers;
+
+/// How long the newest state is waited for. Without a majority, what this manager knows is good enough: the node refuses what
+/// concerns a container that it does not have.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Most tasks that an error names.
+const MAX_LISTED_TASKS: usize = 10;
+/// Fewest characters of a container's id that name it among those of all nodes: as many as lists show. Fewer might mean another
+/// one, or be a name.
+const MIN_ID_LEN: usize = 12;
+
+/// Memory charged to the caller for each connection to a node, in bytes: TLS, HTTP/2 and relay buffers.
+const CONNECTION_BYTES: usize = 120 << 10;
+
+/// Serves [`Engines`](engines_server::Engines) on every manager.
+pub struct EngineProxyService {
+    pub store: Store,
+    pub managers: Managers,
+    pub credentials: Credentials,
+}
+
+#[tonic::async_trait]
+impl engine_proxy_server::EngineProxy for EngineProxyService {
+    type ConnectEngineStream = Pin<Box<dyn Stream<Item = Result<EngineChunk, Status>> + Send>>;
+
+    async fn connect_engine(
+        &self,
+        request: Request<Streaming<EngineChunk>>,
+    ) -> Result<Response<Self::ConnectEngineStream>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        let client = calling_client(&self.store.view(), &request)?;
+        let source_addr =
+            request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
+        let account = swarm_budget::current();
+        let reservation = swarm_budget::reserve(CONNECTION_BYTES)?;
+        let mut inbound = request.into_inner();
+        let first = inbound.message().await?.unwrap_or_default();
+        let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
+        let node = self.store.view().resolve::<Node>(&first.node).cloned();
+        let node = node.map_err(ApiError::from)?;
+        let host = node.hostname().to_owned();
+        if !node.is_ready() {
+            return Err(ApiError::Conflict(format!("node {host} is down")).into());
+        }
+        tracing::debug!(node = node.id, ?caller, "a connection goes to the engine of a node");
+        if client.is_some() && !node.supports(&API_CLIENTS) {
+            let message =
+                format!("{} and would not look at a client's role", node.describe_version());
+            return Err(ApiError::Conflict(message).into());
+        }
+        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
+        let channel = self.credentials.peer_channel(addr, &node.id);
+        let channel = channel.map_err(|error| ApiError::Internal(error.to_string()))?;
+        let first = EngineChunk { data: first.data, ..EngineChunk::default() };
+        let rest = inbound.filter_map(|message| match message {
+            Ok(message) => Either::Left(future::ready(Some(message))),
+            // A client that is cut off has not ended its part: the whole call ends, and the node is told so.
+            Err(_) => Either::Right(future::pending()),
+        });
+        let mut outbound = Request::new(stream::iter([first]).chain(rest));
+        if let Some(client) = client {
+            Impersonation { client_id: client.id, source_addr }.apply(&mut outbound)?;
+        }
+        if let Some(account) = account {
+            let mut headers = std::mem::take(outbound.metadata_mut()).into_headers();
+            account.caller().write_header(&mut headers);
+            *outbound.metadata_mut() = MetadataMap::from_headers(headers);
+        }
+        let response =
+            NodeEngineClient::new(channel).connect_engine(outbound).await.map_err(|status| {
+                map_node_error(status, |reason| format!("node {host} does not answer: {reason}"))
+            })?;
+        let chunks = response.into_inner().map(move |chunks| {
+            let _reservation = &reservation;
+            chunks.map_err(|status| {
+                map_node_error(status, |reason| {
+                    format!("the connection to node {host} was lost: {reason}")
+                })
+            })
+        });
+        Ok(Response::new(Box::pin(chunks)))
+    }
+
+    async fn find_task_container(
+        &self,
+        request: Request<FindTaskContainerRequest>,
+    ) -> Result<Response<TaskContainer>, Status> {
+        let FindTaskContainerRequest { reference, container_only } = request.into_inner();
+        if !container_only {
+            let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
+        }
+        let view = self.store.view();
+        let task = if container_only {
+            resolve_container(&view, &reference)?
+        } else {
+            resolve_task(&view, &reference)?
+        };
+        Ok(Response::new(locate_container(&view, task)?))
+    }
+}
+
+/// A refusal of the node as it is. An error of the connection has no code by which clients would try again.
+fn map_node_error(status: Status, describe: impl FnOnce(String) -> String) -> Status {
+    match std::error::Error::source(&status) {
+        Some(_) => ApiError::Conflict(describe(cause(&status))).into(),
+        None => status,
+    }
+}
+
+/// The task whose container has this name or id.
+fn resolve_container<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
+    let by_name = find::by_container_name(view, reference);
+    let task = match by_name.filter(|task| task.full_name() == reference) {
+        Some(task) => Some(task),
+        None => by_container_id(view, reference)?,
+    };
+    task.ok_or_else(|| ApiError::NotFound(format!("no such container: {reference}")))
+}
+
+/// The task that a user means: by its own name or id, by those of its container, or by a service that has only this one.
+pub(crate) fn resolve_task<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
+    if let Some(task) = find::by_container_name(view, reference) {
+        return Ok(task);
+    }
+    match find::service_or_task(view, reference) {
+        Ok((_, Some(task))) => Ok(task),
+        Ok((service, None)) => only_task(view, service),
+        Err(ApiError::NotFound(message)) => {
+            by_container_id(view, reference)?.ok_or(ApiError::NotFound(message))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Where the task's container is.
+fn locate_container(view: &View, task: &Task) -> Result<TaskContainer, ApiError> {
+    let status = task.status.as_ref().and_then(|status| status.container.as_ref());
+    match status.filter(|container| !container.container_id.is_empty()) {
+        Some(container) => Ok(TaskContainer {
+            task_id: task.id.clone(),
+            node_id: task.node_id.clone(),
+            container_id: container.container_id.clone(),
+        }),
+        None => Err(ApiError::Conflict(no_container_message(view, task))),
+    }
+}
+
+/// Returns the task whose container ID starts with `id`. Fails if there are several.
+fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, ApiError> {
+    if id.len() < MIN_ID_LEN {
+        return Ok(None);
+    }
+    let has_id = |task: &&Task| {
+        let container = task.status.as_ref().and_then(|status| status.container.as_ref());
+        container.is_some_and(|container| container.container_id.starts_with(id))
+    };
+    let mut tasks = view.all::<Task>().filter(has_id);
+    match (tasks.next(), tasks.next()) {
+        (Some(first), Some(second)) => Err(ApiError::Invalid(format!(
+            "container ID {id} is ambiguous: use a container name, such as {} or {}",
+            first.full_name(),
+            second.full_name()
+        ))),
+        (task, _) => Ok(task),
+    }
+}
+
+/// The only task of the service that runs. An error that lists them if there are several, or says why there is none.
+fn only_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
+    let tasks = || view.tasks_of_service(&service.id);
+    let mut running: Vec<&Task> =
+        tasks().filter(|task| task.should_run() && task.state() == TaskState::Running).collect();
+    running.sort_by_key(|task| (task.slot, task.node_id.clone()));
+    match running.as_slice() {
+        &[task] => Ok(task),
+        [] => {
+            let newest = tasks().max_by_key(|task| (task.should_run(), task.created_index()));
+            newest.ok_or_else(|| {
+                ApiError::Conflict(format!("service {} has no tasks", service.name()))
+            })
+        }
+        several => {
+            let describe = |task: &&Task| {
+                format!("{} on {}", task.slot_name(), find::hostname(view, &task.node_id))
+            };
+            let entries: Vec<String> =
+                several.iter().take(MAX_LISTED_TASKS).map(describe).collect();
+            let more = if several.len() > MAX_LISTED_TASKS { ", …" } else { "" };
+            Err(ApiError::Invalid(format!(
+                "service {} has {} tasks, name one of them: {}{more}",
+                service.name(),
+                several.len(),
+                entries.join(", ")
+            )))
+        }
+    }
+}
+
+/// Why there is no container.
+fn no_container_message(view: &View, task: &Task) -> String {
+    let state = task.state().as_str_name().to_lowercase();
+    let status = task.status.clone().unwrap_or_default();
+    let reason = if status.err.is_empty() { status.message } else { status.err };
+    let reason =
+        if reason.is_empty() || reason == state { String::new() } else { format!(" ({reason})") };
+    let location = match task.node_id.as_str() {
+        "" => String::new(),
+        node => format!(" on {}", find::hostname(view, node)),
+    };
+    format!("task {} does not run, it is {state}{location}{reason}", task.slot_name())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_raft_store::StoreError;
+
+    use super::*;
+
+    fn task(id: &str, slot: u64, state: TaskState) -> Task {
+        Task {
+            id: id.into(),
+            service_id: "s1".into(),
+            slot,
+            node_id: "n1".into(),
+            desired_state: TaskState::Running.into(),
+            service_annotations: Some(Annotations { name: "web".into(), ..Default::default() }),
+            status: Some(TaskStatus {
+                state: state.into(),
+                container: Some(ContainerStatus {
+                    container_id: format!("c0ffee00000{slot}"),
+                    ..Default::default()
+                }),
+                message: state.as_str_name().to_lowercase(),
+                ..Default::default()
+            }),
+            ..Task::default()
+        }
+    }
+
+    async fn view(tasks: Vec<Task>) -> View {
+        let store = Store::standalone();
+        let annotations = Some(Annotations { name: "web".into(), ..Default::default() });
+        let spec = Some(ServiceSpec { annotations, ..Default::default() });
+        let service = Service { id: "s1".into(), spec, ..Default::default() };
+        let result = store.transact(0, |tx| {
+            tx.create(Node { id: "n1".into(), ..Node::default() })?;
+            tx.create(service.clone())?;
+            tasks.iter().try_for_each(|task| tx.create(task.clone()))
+        });
+        result.await.map_err(|e: StoreError| e).unwrap();
+        store.view()
+    }
+
+    #[tokio::test]
+    async fn resolves_task_by_any_reference() {
+        let tasks = vec![task("t1", 1, TaskState::Running), task("t2", 2, TaskState::Starting)];
+        let view = view(tasks).await;
+        for (reference, id) in [
+            ("web.1", "t1"),
+            ("web.2", "t2"),
+            ("web.2.t2", "t2"),
+            ("t1", "t1"),
+            ("c0ffee000002", "t2"),
+            // Of the service, only this one runs.
+            ("web", "t1"),
+        ] {
+            assert_eq!(resolve_task(&view, reference).unwrap().id, id, "{reference}");
+        }
+        let container = locate_container(&view, resolve_task(&view, "web.2").unwrap()).unwrap();
+        assert_eq!((&*container.node_id, &*container.container_id), ("n1", "c0ffee000002"));
+    }
+
+    #[tokio::test]
+    async fn rejects_ambiguous_container_id() {
+        let tasks = ["t1", "t2"].map(|id| task(id, 1, TaskState::Running));
+        let view = view(tasks.into()).await;
+        let error = resolve_container(&view, "c0ffee000001").unwrap_err().to_string();
+        assert!(error.contains("is ambiguous"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn container_only_lookup_ignores_tasks_and_services() {
+        let view = view(vec![task("t1", 1, TaskState::Running)]).await;
+        for reference in ["web.1.t1", "c0ffee000001"] {
+            assert_eq!(resolve_container(&view, reference).unwrap().id, "t1", "{reference}");
+        }
+        for reference in ["web", "web.1", "t1", "x.t1", "c0ffee"] {
+            assert!(resolve_container(&view, reference).is_err(), "{reference}");
+        }
+    }
+
+    #[tokio::test]
+    async fn reports_why_task_has_no_container() {
+        let mut failed = task("t3", 3, TaskState::Rejected);
+        let status = failed.status.as_mut().unwrap();
+        status.err = "no such image".into();
+        status.container = None;
+        let running = [1, 2].map(|slot| task(&format!("t{slot}"), slot, TaskState::Running));
+        let view = view(running.into_iter().chain([failed]).collect()).await;
+        let error_for = |reference| {
+            resolve_task(&view, reference)
+                .and_then(|task| locate_container(&view, task))
+                .unwrap_err()
+                .to_string()
+        };
+        let several = "service web has 2 tasks, name one of them: web.1 on n1, web.2 on n1";
+        assert_eq!(error_for("web"), several);
+        let failed = "task web.3 does not run, it is rejected on n1 (no such image)";
+        assert_eq!(error_for("web.3"), failed);
+        assert_eq!(error_for("db.1"), "no such task or service: db.1");
+    }
+}

@@ -1,0 +1,57 @@
+//! The cluster's own registry.
+
+use super::*;
+
+fn test_registry() -> ClusterRegistry {
+    let auth = RegistryAuth {
+        registry: "localhost:5000".into(),
+        username: "swarm".into(),
+        password: "hidden".into(),
+        ..RegistryAuth::default()
+    };
+    ClusterRegistry {
+        hosts: vec!["localhost:5000".into()],
+        certificate_pem: "a certificate".into(),
+        auth: Some(auth),
+    }
+}
+
+async fn set(
+    context: &ControlContext,
+    registry: Option<ClusterRegistry>,
+) -> Result<SetRegistryResponse, ApiError> {
+    registry::set(context, SetRegistryRequest { registry }).await
+}
+
+#[tokio::test]
+async fn stores_single_registry_and_redacts_password() {
+    let context = context().await;
+    set(&context, Some(test_registry())).await.unwrap();
+    let actual = registry::get(&context, GetRegistryRequest {}).await.unwrap().registry;
+    assert_eq!(actual, Some(test_registry()));
+    let cluster = cluster::get(&context, GetClusterRequest {}).await.unwrap().cluster.unwrap();
+    assert!(cluster.registry.unwrap().auth.unwrap().password.is_empty());
+    let error = set(&context, Some(test_registry())).await.unwrap_err().to_string();
+    assert!(error.contains("already, localhost:5000"), "{error}");
+    set(&context, None).await.unwrap();
+    set(&context, Some(test_registry())).await.unwrap();
+}
+
+#[tokio::test]
+async fn rejects_invalid_registry() {
+    let context = context().await;
+    let assert_rejected = async |registry: ClusterRegistry, expected: &str| {
+        let error = set(&context, Some(registry)).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    };
+    assert_rejected(ClusterRegistry { hosts: Vec::new(), ..test_registry() }, "1 to 256 names")
+        .await;
+    for host in ["localhost", "a b:1", "x/y:1"] {
+        assert_rejected(
+            ClusterRegistry { hosts: vec![host.into()], ..test_registry() },
+            "want HOST:PORT",
+        )
+        .await;
+    }
+    assert_rejected(ClusterRegistry { auth: None, ..test_registry() }, "open to everybody").await;
+}

@@ -1,0 +1,257 @@
+//! All that one node must know, as a pure function of the view: its tasks and what they need, its networks and the services
+//! on them. Computed whole for a new stream and in parts when something changes. `peer_list` has what it is told of other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::{
+    Assignment, Config, ConfigAssignment, EndpointAssignment, Network, NetworkAssignment, Node,
+    RegistryAuth, RegistryAuthAssignment, Secret, SecretAssignment, Service, Task, TaskState,
+    TunnelAssignment, assignment,
+};
+use swarm_raft_store::View;
+
+use super::endpoint::{Endpoints, ingress};
+
+/// What an assignment is about. The order is that in which an agent can use them: a task comes after all it needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Key {
+    /// Secret id.
+    Secret(String),
+    /// Config id.
+    Config(String),
+    /// Credentials that a service's image is pulled with, by service id.
+    RegistryAuth(String),
+    /// The secrets that all encrypted networks share.
+    Tunnel,
+    /// Network id.
+    Network(String),
+    /// Service id and network id.
+    Endpoint(String, String),
+    /// Task id.
+    Task(String),
+}
+
+/// Which of a node's assignments may have changed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Scope {
+    pub(super) all: bool,
+    /// Its tasks, their secrets and configs, its networks and what those share.
+    pub(super) local: bool,
+    /// It may have got its first singleton, or lost its last one.
+    pub(super) leased: bool,
+    /// Tasks that need nothing else.
+    pub(super) tasks: BTreeSet<String>,
+    /// Endpoints of these services.
+    pub(super) services: BTreeSet<String>,
+    /// The other nodes.
+    pub(super) peers: bool,
+}
+
+impl Scope {
+    pub(super) fn all() -> Scope {
+        Scope { all: true, ..Scope::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Scope::default()
+    }
+
+    pub(super) fn merge(&mut self, other: Scope) {
+        self.all |= other.all;
+        self.local |= other.local;
+        self.leased |= other.leased;
+        self.tasks.extend(other.tasks);
+        self.services.extend(other.services);
+        self.peers |= other.peers;
+    }
+
+    pub(super) fn covers(&self, key: &Key) -> bool {
+        self.all
+            || match key {
+                Key::Secret(_)
+                | Key::Config(_)
+                | Key::RegistryAuth(_)
+                | Key::Network(_)
+                | Key::Tunnel => self.local,
+                Key::Task(id) => self.local || self.tasks.contains(id),
+                Key::Endpoint(service_id, _) => self.services.contains(service_id),
+            }
+    }
+}
+
+/// All assignments of the node.
+pub fn assignments_of(view: &View, node_id: &str) -> BTreeMap<Key, Assignment> {
+    assignments_in_scope(view, &mut Endpoints::default(), node_id, &Scope::all())
+}
+
+/// The assignments of the node that `part` covers. `endpoints` may be of any view, and are of this one afterwards.
+pub(super) fn assignments_in_scope(
+    view: &View,
+    endpoints: &mut Endpoints,
+    node_id: &str,
+    scope: &Scope,
+) -> BTreeMap<Key, Assignment> {
+    endpoints.advance(view);
+    let Some(node) = view.get::<Node>(node_id) else { return BTreeMap::new() };
+    let mut assignments = BTreeMap::new();
+    let tasks = scope.tasks.iter().filter_map(|id| view.get::<Task>(id));
+    tasks.filter(|task| task.node_id == node_id).for_each(|task| add_task(task, &mut assignments));
+    if !scope.all && !scope.local && scope.services.is_empty() {
+        return assignments;
+    }
+    let networks = networks_of(view, node);
+    if scope.all || scope.local {
+        add_local(view, node, &networks, &mut assignments);
+    }
+    if scope.all {
+        let extra_ids = endpoints.removed_services().into_iter().chain(endpoints.hosts());
+        let services = view.all::<Service>().map(|s| s.id.clone()).chain(extra_ids);
+        services.for_each(|id| add_endpoints(endpoints, &id, &networks, &mut assignments));
+        return assignments;
+    }
+    scope.services.iter().for_each(|id| add_endpoints(endpoints, id, &networks, &mut assignments));
+    assignments
+}
+
+/// Networks that the node must realise: where it has an address, and those of its live tasks.
+pub(super) fn networks_of(view: &View, node: &Node) -> BTreeSet<String> {
+    let attached = node.attachments.iter().map(|a| &*a.network_id);
+    let live = view.tasks_of_node(&node.id).filter(|t| !t.is_terminal());
+    let used = live.flat_map(|t| t.networks.iter().map(|a| &*a.network_id));
+    // Hundreds of tasks share a few networks.
+    let networks: BTreeSet<&str> =
+        attached.chain(used).chain(ingress(view).map(|n| &*n.id)).collect();
+    networks.into_iter().map(str::to_owned).collect()
+}
+
+fn add_local(
+    view: &View,
+    node: &Node,
+    networks: &BTreeSet<String>,
+    assignments: &mut BTreeMap<Key, Assignment>,
+) {
+    for task in view.tasks_of_node(&node.id) {
+        if !task.is_terminal() && task.state() >= TaskState::Assigned {
+            add_secrets_and_configs(view, task, assignments);
+            add_registry_auth(view, task, assignments);
+        }
+        add_task(task, assignments);
+    }
+    if let Some(keys) = view.cluster().and_then(|c| c.keys.as_ref()) {
+        let secrets = keys.tunnel_secrets.clone();
+        assignments
+            .insert(Key::Tunnel, wrap(assignment::Item::Tunnel(TunnelAssignment { secrets })));
+    }
+    for network in networks.iter().filter_map(|id| view.get_including_deleted::<Network>(id)) {
+        let address = node.attachments.iter().find(|a| a.network_id == network.id);
+        let item = assignment::Item::Network(NetworkAssignment {
+            id: network.id.clone(),
+            name: network.spec_name().to_owned(),
+            spec: network.spec.clone(),
+            vni: network.vni,
+            subnet: network.subnet.clone(),
+            gateway: network.gateway.clone(),
+            extra_subnets: network.extra_subnets.clone(),
+            subnet6: network.subnet6.clone(),
+            gateway6: network.gateway6.clone(),
+            node_address: address.map_or_else(String::new, |a| a.address.clone()),
+        });
+        assignments.insert(Key::Network(network.id.clone()), wrap(item));
+    }
+}
+
+fn add_task(task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
+    if task.state() >= TaskState::Assigned {
+        let item = assignment::Item::Task(task.clone());
+        assignments.insert(Key::Task(task.id.clone()), wrap(item));
+    }
+}
+
+/// The credentials that the task's image is pulled with.
+fn add_registry_auth(view: &View, task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
+    let Some(auth) = registry_auth(view, task) else { return };
+    let service_id = task.service_id.clone();
+    assignments.entry(Key::RegistryAuth(service_id.clone())).or_insert_with(|| {
+        let auth = Some(auth.clone());
+        wrap(assignment::Item::RegistryAuth(RegistryAuthAssignment { service_id, auth }))
+    });
+}
+
+fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
+    view.get::<Service>(&task.service_id)?.registry_auth.as_ref()
+}
+
+/// Whether the task needs no secrets, configs and credentials, and no networks but those that its node stays in whatever
+/// becomes of it.
+pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
+    let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
+    let mounts = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
+    let attached = view.get::<Node>(&task.node_id).map_or(&[][..], |node| &node.attachments);
+    let is_attached = |id: &String| attached.iter().any(|a| a.network_id == *id);
+    !mounts
+        && registry_auth(view, task).is_none()
+        && task.networks.iter().all(|network| is_attached(&network.network_id))
+}
+
+/// The secrets and configs that the task mounts, and no others.
+fn add_secrets_and_configs(view: &View, task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
+    let Some(container) = task.spec.as_ref().and_then(|s| s.container.as_ref()) else { return };
+    for id in container.secrets.iter().map(|r| &r.secret_id) {
+        let key = Key::Secret(id.clone());
+        let Some(secret) = view.get::<Secret>(id) else { continue };
+        assignments.entry(key).or_insert_with(|| {
+            let spec = secret.spec.clone().unwrap_or_default();
+            let is_template = !spec.template_driver.is_empty();
+            let (id, data) = (id.clone(), spec.data);
+            wrap(assignment::Item::Secret(SecretAssignment { id, data, is_template }))
+        });
+    }
+    for id in container.configs.iter().map(|r| &r.config_id) {
+        let key = Key::Config(id.clone());
+        let Some(config) = view.get::<Config>(id) else { continue };
+        assignments.entry(key).or_insert_with(|| {
+            let spec = config.spec.clone().unwrap_or_default();
+            let is_template = !spec.template_driver.is_empty();
+            let (id, data) = (id.clone(), spec.data);
+            wrap(assignment::Item::Config(ConfigAssignment { id, data, is_template }))
+        });
+    }
+}
+
+fn add_endpoints(
+    endpoints: &mut Endpoints,
+    service_id: &str,
+    networks: &BTreeSet<String>,
+    assignments: &mut BTreeMap<Key, Assignment>,
+) {
+    let is_local = |e: &EndpointAssignment| networks.contains(&e.network_id);
+    for endpoint in endpoints.get(service_id).iter().filter(|e| is_local(e)) {
+        let key = Key::Endpoint(service_id.to_owned(), endpoint.network_id.clone());
+        assignments.insert(key, wrap(assignment::Item::Endpoint(endpoint.clone())));
+    }
+}
+
+fn wrap(item: assignment::Item) -> Assignment {
+    Assignment { item: Some(item) }
+}
+
+/// An assignment with nothing but its key, for a removal.
+pub(super) fn key_only(key: &Key) -> Assignment {
+    use assignment::Item;
+    wrap(match key.clone() {
+        Key::Secret(id) => Item::Secret(SecretAssignment { id, ..Default::default() }),
+        Key::Config(id) => Item::Config(ConfigAssignment { id, ..Default::default() }),
+        Key::RegistryAuth(service_id) => {
+            Item::RegistryAuth(RegistryAuthAssignment { service_id, auth: None })
+        }
+        Key::Tunnel => Item::Tunnel(TunnelAssignment::default()),
+        Key::Network(id) => Item::Network(NetworkAssignment { id, ..Default::default() }),
+        Key::Endpoint(service_id, network_id) => Item::Endpoint(EndpointAssignment {
+            id: format!("{service_id}/{network_id}"),
+            service_id,
+            network_id,
+            ..Default::default()
+        }),
+        Key::Task(id) => Item::Task(Task { id, ..Default::default() }),
+    })
+}

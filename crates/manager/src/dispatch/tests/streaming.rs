@@ -1,0 +1,255 @@
+//! The assignments stream: that differences add up to the whole, and reach only those concerned.
+
+use std::collections::BTreeMap;
+
+use futures::FutureExt;
+use proptest::prelude::*;
+use swarm_api::assignment::Item;
+use swarm_api::assignment_change::Action;
+use swarm_api::assignments_message::Type;
+use swarm_api::{Assignment, PeerAssignment, UpdateConfig};
+use swarm_raft_store::View;
+
+use super::*;
+use crate::dispatch::affected::Affected;
+use crate::dispatch::assignments::{Scope, assignments_in_scope};
+use crate::dispatch::peer_list::PeerList;
+use crate::dispatch::sent::StreamState;
+use crate::reconcile::tests::property::{Event, NODES, apply_event, cases, event};
+use crate::reconcile::tests::{on_network, publish, set_update_config};
+
+fn key_of(assignment: &Assignment) -> Key {
+    match assignment.item.as_ref().unwrap() {
+        Item::Secret(s) => Key::Secret(s.id.clone()),
+        Item::Config(c) => Key::Config(c.id.clone()),
+        Item::RegistryAuth(a) => Key::RegistryAuth(a.service_id.clone()),
+        Item::Tunnel(_) => Key::Tunnel,
+        Item::Network(n) => Key::Network(n.id.clone()),
+        Item::Peer(p) => panic!("{} has no key", p.id),
+        Item::Endpoint(e) => Key::Endpoint(e.service_id.clone(), e.network_id.clone()),
+        Item::Task(t) => Key::Task(t.id.clone()),
+    }
+}
+
+/// What an agent does with messages: it keeps a table, and checks that the chain is unbroken.
+#[derive(Default)]
+struct Table {
+    version: u64,
+    items: BTreeMap<Key, Assignment>,
+    peers: BTreeMap<String, PeerAssignment>,
+}
+
+impl Table {
+    fn apply(&mut self, message: AssignmentsMessage) {
+        if message.r#type() == Type::Complete {
+            self.items.clear();
+            self.peers.clear();
+        } else {
+            assert_eq!(message.applies_to, self.version);
+        }
+        self.version = message.results_in;
+        for change in message.unpack().unwrap().changes {
+            let action = change.action();
+            let assignment = change.assignment.unwrap();
+            if let Some(Item::Peer(peer)) = assignment.item {
+                match action {
+                    Action::Update => self.peers.insert(peer.id.clone(), peer),
+                    Action::Remove => self.peers.remove(&peer.id),
+                };
+                continue;
+            }
+            let key = key_of(&assignment);
+            match action {
+                Action::Update => self.items.insert(key, assignment),
+                Action::Remove => Some(self.items.remove(&key).expect("it was there")),
+            };
+        }
+    }
+
+    /// That of a node which has just asked for everything.
+    fn complete(view: &View, node: &str) -> Table {
+        let (mut table, mut peers) = (Table::default(), PeerList::default());
+        peers.advance(view);
+        table.apply(StreamState::new(0, node).complete(assignments_of(view, node), &mut peers));
+        assert!(!table.peers.contains_key(node), "it is no peer of its own");
+        table
+    }
+
+    /// Without what agents know themselves, or what only managers look at.
+    fn content(items: &BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
+        let mut items = items.clone();
+        for item in items.values_mut() {
+            if let Some(Item::Task(task)) = &mut item.item {
+                (task.meta, task.status) = (None, None);
+                (task.start_after, task.running_since) = (None, None);
+                (task.spec_version, task.restart_count, task.consecutive_failures) = (0, 0, 0);
+            }
+        }
+        items
+    }
+}
+
+async fn next(
+    stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>,
+) -> AssignmentsMessage {
+    let message = tokio::time::timeout(Duration::from_secs(1), stream.next()).await;
+    message.expect("a message comes").unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn sends_complete_set_then_incremental_updates() {
+    let mut world = World::new(&["a", "b"]);
+    world.run_passes();
+    let term = start_term(&world.store);
+    let agent = term.open("a").await;
+    let mut stream = term.assignments(&agent).await;
+    let mut table = Table::default();
+    let complete = next(&mut stream).await;
+    assert_eq!(complete.r#type(), Type::Complete);
+    table.apply(complete);
+    world.network("app", |_| {});
+    world.service("web", 2, |s| on_network(s, "app"));
+    world.run_passes();
+    let change = next(&mut stream).await;
+    assert_eq!((change.r#type(), change.applies_to), (Type::Incremental, 1));
+    let last = change.changes.last().unwrap().assignment.clone().unwrap();
+    assert!(matches!(key_of(&last), Key::Task(_)), "a task comes after what it needs");
+    table.apply(change);
+    let expected = assignments_of(&world.store.view(), "a");
+    assert_eq!(Table::content(&table.items), Table::content(&expected));
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_reports_are_not_echoed_to_agent() {
+    let mut world = World::new(&["a"]);
+    world.service("web", 1, |_| {});
+    world.run_passes();
+    let term = start_term(&world.store);
+    let agent = term.open("a").await;
+    let mut stream = term.assignments(&agent).await;
+    next(&mut stream).await;
+    term.report(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
+    sleep_secs(0.5).await;
+    assert!(stream.next().now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_receives_no_updates_for_unrelated_networks() {
+    let mut world = World::new(&["a"]);
+    world.network("app", |_| {});
+    world.service("web", 1, |s| on_network(s, "app"));
+    world.run_passes();
+    world.node("b");
+    world.run_passes();
+    let term = start_term(&world.store);
+    let (a, b) = (term.open("a").await, term.open("b").await);
+    let (mut to_a, mut to_b) = (term.assignments(&a).await, term.assignments(&b).await);
+    next(&mut to_a).await;
+    next(&mut to_b).await;
+    term.report(&a, &[("t0001", TaskState::Running)]).await.unwrap();
+    let changes = next(&mut to_a).await.changes;
+    assert_eq!(changes.len(), 1, "its own backend is ready now");
+    sleep_secs(0.5).await;
+    assert!(to_b.next().now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_agent_converges_with_fewer_messages() {
+    let mut world = World::new(&["a"]);
+    world.network("app", |_| {});
+    world.run_passes();
+    let term = start_term(&world.store);
+    let agent = term.open("a").await;
+    let mut stream = term.assignments(&agent).await;
+    for i in 0..40 {
+        world.service(&format!("web{i}"), 1, |s| on_network(s, "app"));
+        world.run_passes();
+        sleep_secs(0.01).await;
+    }
+    let mut table = Table::default();
+    let mut messages = 0;
+    while let Ok(Some(message)) =
+        tokio::time::timeout(Duration::from_millis(100), stream.next()).await
+    {
+        table.apply(message.unwrap());
+        messages += 1;
+    }
+    assert!(messages < 20, "{messages} messages");
+    let expected = assignments_of(&world.store.view(), "a");
+    assert_eq!(Table::content(&table.items), Table::content(&expected));
+}
+
+/// Feeds all nodes from the commits, as `feed` and `stream` do.
+struct Followers {
+    events: Subscription,
+    common: Common,
+    nodes: BTreeMap<&'static str, (StreamState, Table)>,
+}
+
+impl Followers {
+    fn new(world: &World) -> Followers {
+        let (mut nodes, mut common) = (BTreeMap::new(), Common::default());
+        common.peers.advance(&world.store.view());
+        for node in NODES {
+            let (mut sent, mut table) = (StreamState::new(0, node), Table::default());
+            let all = assignments_of(&world.store.view(), node);
+            table.apply(sent.complete(all, &mut common.peers));
+            nodes.insert(node, (sent, table));
+        }
+        Followers { events: world.store.subscribe(), common, nodes }
+    }
+
+    fn follow(&mut self, world: &World) {
+        let view = world.store.view();
+        let mut affected = Affected::default();
+        while let Some(commit) = self.events.next().now_or_never() {
+            commit.unwrap().changes.iter().for_each(|change| affected.record(&view, change));
+        }
+        let Common { endpoints, peers } = &mut self.common;
+        peers.advance(&view);
+        for (node, (sent, table)) in &mut self.nodes {
+            let mut scope = affected.scope_for(&view, node);
+            let is_notified =
+                affected.nodes().is_none_or(|nodes| nodes.iter().any(|id| id == node));
+            assert!(is_notified || scope.is_empty(), "{node} is not told of {scope:?}");
+            let mut desired = assignments_in_scope(&view, endpoints, node, &scope);
+            if scope.local && !scope.all && sent.networks_differ(&desired) {
+                scope = Scope::all();
+                desired = assignments_in_scope(&view, endpoints, node, &scope);
+            }
+            sent.incremental(&scope, desired, peers).into_iter().for_each(|m| table.apply(m));
+            let all = assignments_of(&view, node);
+            assert_eq!(Table::content(&table.items), Table::content(&all), "{node}");
+            assert_eq!(table.peers, Table::complete(&view, node).peers, "{node}");
+            let cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
+            assert_eq!(cached, all, "{node}: with endpoints that were put together before");
+        }
+    }
+}
+
+fn random_events() -> impl Strategy<Value = Vec<Event>> {
+    prop::collection::vec(event(), 1..60)
+}
+
+proptest! {
+    #![proptest_config(cases(32))]
+    #[test]
+    fn incremental_updates_match_complete_set(events in random_events()) {
+        let mut world = World::new(&NODES);
+        world.network("app", |_| {});
+        world.service("web", 3, |s| {
+            on_network(s, "app");
+            publish(s, 80, 0);
+            set_update_config(s, UpdateConfig { order: 1, parallelism: 1, ..Default::default() });
+        });
+        let mut followers = Followers::new(&world);
+        for event in &events {
+            apply_event(&mut world, event);
+            followers.follow(&world);
+        }
+        world.remove::<swarm_api::Service>("web");
+        followers.follow(&world);
+        world.advance(100);
+        followers.follow(&world);
+    }
+}

@@ -1,0 +1,65 @@
+//! Has what was done written down: by this manager if it leads, else by the leader. What a leader did last is not lost when
+//! another one takes over.
+
+use std::time::Duration;
+
+use swarm_api::audit_client::AuditClient;
+use swarm_api::{AuditEvent, ReportAuditEventsRequest};
+use swarm_raft_store::Store;
+use tokio::time::{sleep, timeout};
+
+use crate::audit::{Recorder, write};
+use crate::clock::Clock;
+use crate::leader::state::{LeaderState, LeaderWatch};
+use crate::raft::peers::Peers;
+
+/// Between two pages: a busy cluster has one transaction more in this time.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+/// Another manager answers within this time.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What this manager does, and where it is written.
+pub struct AuditForwarder {
+    pub recorder: Recorder,
+    pub store: Store,
+    pub clock: Clock,
+    pub leader_state: LeaderWatch,
+    pub peers: Peers,
+}
+
+impl AuditForwarder {
+    /// Runs until dropped.
+    pub async fn run(self) -> Result<(), String> {
+        loop {
+            self.recorder.wait_for_events().await;
+            let (events, dropped) = self.recorder.take_batch();
+            match self.flush(&events, dropped).await {
+                Ok(()) if self.recorder.has_backlog() => continue,
+                Ok(()) => {}
+                Err(error) => {
+                    tracing::debug!(error, "what was done is not written down yet");
+                    self.recorder.requeue(events, dropped);
+                }
+            }
+            sleep(FLUSH_INTERVAL).await;
+        }
+    }
+
+    async fn flush(&self, events: &[AuditEvent], dropped: u64) -> Result<(), String> {
+        let state = self.leader_state.borrow().clone();
+        match state {
+            LeaderState::Local { .. } => {
+                write(&self.store, &self.clock, events, dropped).await.map_err(|e| e.to_string())
+            }
+            LeaderState::Remote { leader, .. } => {
+                let channel = self.peers.channel(&leader).map_err(|error| error.to_string())?;
+                let request = ReportAuditEventsRequest { events: events.to_vec(), dropped };
+                let mut client = AuditClient::new(channel);
+                let response = timeout(FORWARD_TIMEOUT, client.report_audit_events(request)).await;
+                let response = response.map_err(|_| "no answer in time".to_owned())?;
+                response.map(drop).map_err(|status| status.message().to_owned())
+            }
+            LeaderState::Unknown => Err("no manager leads".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! What a new cluster begins with: its settings and tokens, its first node, and the ingress network.
+//!
+//! Predefined node-local networks (`host`, `bridge`) are names, not objects.
+
+use std::time::Duration;
+
+use swarm_api::time::to_proto;
+use swarm_api::*;
+use swarm_ca::{JoinToken, RecoveryKey, Root};
+use swarm_raft_store::Store;
+
+use crate::clock::Clock;
+use crate::error::ApiError;
+use crate::identity::ca::{CERT_EXPIRY, new_node};
+
+/// Name of the one cluster object.
+const CLUSTER_NAME: &str = "default";
+/// Name of the network that carries published ports.
+const INGRESS_NAME: &str = "ingress";
+
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
+/// As in Docker. A /24 holds 254 endpoints; networks get more when they need it.
+const DEFAULT_SUBNET_SIZE: u32 = 24;
+
+/// The choices that `init` makes for a new cluster.
+pub struct ClusterSeed {
+    /// Its root, with key.
+    pub root: Root,
+    /// Id of the cluster, as in every certificate.
+    pub cluster_id: String,
+    /// Id of the first node.
+    pub node_id: String,
+    /// Hostname of the first node.
+    pub hostname: String,
+    /// Availability of the first node.
+    pub availability: NodeAvailability,
+    /// Pools for subnets, CIDR; empty: the default.
+    pub default_addr_pool: Vec<String>,
+    /// Prefix length of a network's subnet; 0: the default.
+    pub subnet_size: u32,
+    /// UDP port of the data path; 0: the default.
+    pub data_path_port: u32,
+}
+
+/// Makes what is missing in an empty store; does nothing to one that has its cluster.
+pub async fn ensure(
+    store: &Store,
+    clock: &Clock,
+    seed: Option<&ClusterSeed>,
+) -> Result<(), ApiError> {
+    if store.view().cluster().is_some() {
+        return Ok(());
+    }
+    let Some(seed) = seed else {
+        return Err(ApiError::Internal(
+            "the store holds no cluster: its initialisation was interrupted, initialise it anew"
+                .into(),
+        ));
+    };
+    let cluster = cluster(seed)?;
+    let ingress = ingress();
+    store
+        .transact(clock.now_nanos(), |tx| {
+            if tx.view().cluster().is_some() {
+                return Ok(());
+            }
+            tx.create(cluster.clone())?;
+            tx.create(ingress.clone())?;
+            Ok(tx.create(first_node(seed))?)
+        })
+        .await
+}
+
+fn annotations(name: &str) -> Option<Annotations> {
+    Some(Annotations { name: name.into(), ..Annotations::default() })
+}
+
+fn cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
+    let key = seed.root.key_pem().ok_or_else(|| {
+        ApiError::Internal("the root of a new cluster comes without its key".into())
+    })?;
+    let token = || JoinToken::generate(&seed.root, &mut rand::rng()).to_string();
+    let spec = ClusterSpec {
+        annotations: annotations(CLUSTER_NAME),
+        task_history_limit: defaults::TASK_HISTORY,
+        heartbeat_period: Some(to_proto(HEARTBEAT_PERIOD)),
+        node_cert_expiry: Some(to_proto(CERT_EXPIRY)),
+        snapshot_interval: defaults::SNAPSHOT_INTERVAL,
+        default_userns: Userns::Auto.into(),
+        ..ClusterSpec::default()
+    };
+    let root_ca = RootCa {
+        certificate_pem: seed.root.certificate_pem().to_owned(),
+        key_pem: key.to_owned(),
+        join_tokens: Some(JoinTokens { worker: token(), manager: token() }),
+        digest: seed.root.digest(),
+        ..RootCa::default()
+    };
+    let recovery_key = RecoveryKey::generate().map_err(|e| ApiError::Internal(e.to_string()))?;
+    let keys =
+        ClusterKeys { recovery_key: recovery_key.bytes().to_vec(), ..ClusterKeys::default() };
+    let or_default = |value: u32, default: u32| if value == 0 { default } else { value };
+    let default_addr_pool = if seed.default_addr_pool.is_empty() {
+        vec![defaults::ADDRESS_POOL.to_owned()]
+    } else {
+        seed.default_addr_pool.clone()
+    };
+    Ok(Cluster {
+        id: seed.cluster_id.clone(),
+        spec: Some(spec),
+        root_ca: Some(root_ca),
+        keys: Some(keys),
+        default_addr_pool,
+        subnet_size: or_default(seed.subnet_size, DEFAULT_SUBNET_SIZE),
+        data_path_port: or_default(seed.data_path_port, data_path::DEFAULT_PORT.into()),
+        ..Cluster::default()
+    })
+}
+
+fn ingress() -> Network {
+    let spec = NetworkSpec {
+        annotations: annotations(INGRESS_NAME),
+        driver: "overlay".into(),
+        ingress: true,
+        ..NetworkSpec::default()
+    };
+    Network { id: id::random_id(), spec: Some(spec), ..Network::default() }
+}
+
+fn first_node(seed: &ClusterSeed) -> Node {
+    let spec = NodeSpec {
+        annotations: Some(Annotations::default()),
+        desired_role: NodeRole::Manager.into(),
+        availability: seed.availability.into(),
+    };
+    new_node(&seed.node_id, &seed.hostname, spec)
+}

@@ -1,0 +1,101 @@
+//! A body that ends with a leader's term: the client sees a clean "unavailable" and asks again, wherever the leader is
+//! then.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{HeaderMap, Response};
+use http_body::Frame;
+use swarm_api::{ErrorReason, request_id};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+/// What a caller is told whose request outlived the term.
+pub fn status() -> Status {
+    let message = "the swarm's leader changed while the request was running: try again";
+    request_id::mark_indeterminate(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
+}
+
+/// `response`, cut short when `term` ends.
+pub fn bind_to_term(term: CancellationToken, response: Response<Body>) -> Response<Body> {
+    // A refusal or an empty answer has nothing to cut short.
+    if http_body::Body::is_end_stream(response.body()) {
+        return response;
+    }
+    response.map(|inner| {
+        Body::new(TermBody { inner, canceled: Box::pin(term.cancelled_owned()), done: false })
+    })
+}
+
+struct TermBody {
+    inner: Body,
+    canceled: Pin<Box<WaitForCancellationFutureOwned>>,
+    done: bool,
+}
+
+impl http_body::Body for TermBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.done {
+            return Poll::Ready(None);
+        }
+        // What is there is delivered first: an answer that was made counts.
+        if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) {
+            return Poll::Ready(frame);
+        }
+        if self.canceled.as_mut().poll(context).is_pending() {
+            return Poll::Pending;
+        }
+        self.done = true;
+        let mut trailers = HeaderMap::new();
+        status().add_header(&mut trailers)?;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.done || self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        // Never exact: it may be cut short.
+        http_body::SizeHint::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn stream_fails_with_unavailable_after_term() {
+        let term = CancellationToken::new();
+        let endless = http_body_util::StreamBody::new(futures::stream::pending::<
+            Result<Frame<Bytes>, Status>,
+        >());
+        let mut body = bind_to_term(term.clone(), Response::new(Body::new(endless))).into_body();
+        term.cancel();
+        let frame = body.frame().await.unwrap().unwrap();
+        let status = Status::from_header_map(frame.trailers_ref().unwrap()).unwrap();
+        assert_eq!(status.code(), tonic::Code::Unavailable);
+        assert!(request_id::is_indeterminate(&status), "whoever asked for a change asks again");
+        assert!(body.frame().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn delivers_completed_response_after_term() {
+        let term = CancellationToken::new();
+        let full = http_body_util::Full::new(Bytes::from_static(b"done"));
+        let body = bind_to_term(term.clone(), Response::new(Body::new(full))).into_body();
+        term.cancel();
+        assert_eq!(body.collect().await.unwrap().to_bytes(), "done");
+    }
+}

@@ -1,0 +1,163 @@
+//! Spare managers: where the user asked for it, a manager that was lost for long is replaced by a node that was set aside for
+//! this, and is a worker when it comes back.
+//!
+//! It only writes wishes, as a user would with `node promote` and `node demote`; the role manager carries them out. Runs on
+//! the leader: a new leader counts silence anew.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_api::time::{nanos, or_default};
+use swarm_api::{ClusterSpec, Node, NodeAvailability, NodeRole};
+use swarm_raft_store::{MemberState, Removal, Store, StoreError, View};
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::Clock;
+use crate::error::ApiError;
+use crate::raft::managers::Managers;
+
+/// The label of a node that may become a manager by itself; its value must be "true".
+pub const LABEL: &str = "swarm.spare-manager";
+/// How long a manager must have been silent, unless the cluster says otherwise.
+pub const DEFAULT_REPLACE_AFTER: Duration = Duration::from_secs(600);
+/// How often the managers are looked at.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The next change of a role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RoleChange {
+    /// This worker is to be a manager.
+    Promote(String),
+    /// This manager is to be a worker.
+    Demote(String),
+}
+
+/// Since when managers have been silent, by node id, nanoseconds since the epoch.
+#[derive(Debug, Default)]
+pub struct Outages(BTreeMap<String, i64>);
+
+impl Outages {
+    /// Notes who answers and who does not.
+    pub fn record(&mut self, members: &[MemberState], now: i64) {
+        let unreachable = |m: &&MemberState| m.voter && !m.reachable && !m.is_leader;
+        let unreachable: Vec<&str> =
+            members.iter().filter(unreachable).map(|m| m.member.node_id.as_str()).collect();
+        self.0.retain(|node_id, _| unreachable.contains(&node_id.as_str()));
+        for node_id in unreachable {
+            self.0.entry(node_id.to_owned()).or_insert(now);
+        }
+    }
+
+    /// Those that have been silent for this long, the longest first.
+    fn expired(&self, now: i64, threshold: Duration) -> Vec<&str> {
+        let threshold = nanos(threshold);
+        let mut expired: Vec<(&String, &i64)> =
+            self.0.iter().filter(|(_, since)| now.saturating_sub(**since) >= threshold).collect();
+        expired.sort_by_key(|(node_id, since)| (**since, (*node_id).clone()));
+        expired.into_iter().map(|(node_id, _)| node_id.as_str()).collect()
+    }
+}
+
+/// One step towards as many managers that answer as the cluster wants; `None` while there is nothing to do, no node to do it
+/// with, or a change of managers under way.
+pub fn next_role_change(
+    view: &View,
+    members: &[MemberState],
+    outages: &Outages,
+    now: i64,
+) -> Option<RoleChange> {
+    let spec = view.cluster()?.spec.as_ref()?;
+    let target = usize::try_from(spec.target_manager_count).unwrap_or(usize::MAX);
+    let expired = outages.expired(now, replace_after(spec));
+    if target == 0 || expired.is_empty() || has_pending_role_change(view, members) {
+        return None;
+    }
+    let is_reachable = |m: &&MemberState| m.voter && (m.reachable || m.is_leader);
+    if members.iter().filter(is_reachable).count() < target {
+        return find_spare(view).map(|node| RoleChange::Promote(node.id.clone()));
+    }
+    let candidate = expired
+        .into_iter()
+        .find(|id| Removal::new(members, |m| m.member.node_id == **id).keeps_quorum());
+    candidate.map(|node_id| RoleChange::Demote(node_id.to_owned()))
+}
+
+fn replace_after(spec: &ClusterSpec) -> Duration {
+    or_default(spec.manager_replace_after.as_ref(), DEFAULT_REPLACE_AFTER)
+}
+
+/// Whether some node's role is not what it is to be, or a manager is not one of the voters yet.
+fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
+    let is_voter = |node: &Node| members.iter().any(|m| m.voter && m.member.node_id == node.id);
+    view.all::<Node>().any(|node| {
+        let is_converged = node.spec.as_ref().is_some_and(|s| s.desired_role() == node.role());
+        // One that was promoted and is gone before it could join holds up nobody.
+        !is_converged || (node.role() == NodeRole::Manager && node.is_ready() && !is_voter(node))
+    })
+}
+
+/// A ready worker that was set aside; of several the first by id.
+fn find_spare(view: &View) -> Option<&Node> {
+    view.all::<Node>().find(|node| {
+        let Some(spec) = &node.spec else { return false };
+        let label = spec.annotations.as_ref().and_then(|a| a.labels.get(LABEL));
+        label.is_some_and(|value| value == "true")
+            && spec.desired_role() == NodeRole::Worker
+            && spec.availability() != NodeAvailability::Drain
+            && node.role() == NodeRole::Worker
+            && node.is_ready()
+    })
+}
+
+/// Takes the steps. Runs on the leader.
+pub struct StandbyController {
+    store: Store,
+    managers: Managers,
+    clock: Clock,
+}
+
+impl StandbyController {
+    /// Looks after `managers`, by the time of `clock`.
+    pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
+        Self { store, managers, clock }
+    }
+
+    /// Runs until cancelled. An error means that this manager can no longer lead.
+    pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
+        let mut outages = Outages::default();
+        let mut ticker = tokio::time::interval(CHECK_INTERVAL);
+        while cancel.run_until_cancelled(ticker.tick()).await.is_some() {
+            let (members, now) = (self.managers.members(), self.clock.now_nanos());
+            outages.record(&members, now);
+            let Some(step) = next_role_change(&self.store.view(), &members, &outages, now) else {
+                continue;
+            };
+            match self.apply(&step).await {
+                Ok(()) => tracing::warn!(
+                    ?step,
+                    "changed a node's role: a manager has not answered for long"
+                ),
+                Err(error) if error.is_leadership_lost() => return Err(error.into()),
+                Err(error) => tracing::warn!(?step, %error, "could not replace a lost manager"),
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, step: &RoleChange) -> Result<(), StoreError> {
+        let (node_id, role) = match step {
+            RoleChange::Promote(node_id) => (node_id, NodeRole::Manager),
+            RoleChange::Demote(node_id) => (node_id, NodeRole::Worker),
+        };
+        self.store
+            .transact(self.clock.now_nanos(), |tx| {
+                let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else { return Ok(()) };
+                node.spec.get_or_insert_default().set_desired_role(role);
+                tx.update(node)
+            })
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests;

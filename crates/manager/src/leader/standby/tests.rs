@@ -1,0 +1,159 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use swarm_api::time::to_proto;
+use swarm_api::{Annotations, Cluster, NodeSpec, NodeState, NodeStatus};
+use swarm_raft_store::Member;
+
+use super::*;
+
+const SECOND: i64 = 1_000_000_000;
+const THRESHOLD: i64 = 600 * SECOND;
+
+fn node(id: &str, role: NodeRole, spare: bool) -> Node {
+    let labels = if spare { [(LABEL.to_owned(), "true".to_owned())].into() } else { [].into() };
+    let annotations = Some(Annotations { labels, ..Annotations::default() });
+    let spec = NodeSpec { annotations, desired_role: role.into(), ..NodeSpec::default() };
+    let status = NodeStatus { state: NodeState::NodeReady.into(), ..NodeStatus::default() };
+    Node {
+        id: id.into(),
+        spec: Some(spec),
+        role: role.into(),
+        status: Some(status),
+        ..Node::default()
+    }
+}
+
+/// Managers m1 (which leads), m2, m3, …; those of `silent` do not answer.
+fn members(count: usize, down: &[&str]) -> Vec<MemberState> {
+    let state = |n: usize| {
+        let node_id = format!("m{n}");
+        MemberState {
+            reachable: !down.contains(&node_id.as_str()),
+            voter: true,
+            is_leader: n == 1,
+            member: Member { raft_id: n as u64, node_id, addr: String::new() },
+        }
+    };
+    (1..=count).map(state).collect()
+}
+
+/// A cluster that wants so many managers, with these nodes.
+async fn store(target: u64, nodes: &[Node]) -> Store {
+    let store = Store::standalone();
+    let annotations = Some(Annotations { name: "default".into(), ..Annotations::default() });
+    let spec = ClusterSpec { annotations, target_manager_count: target, ..ClusterSpec::default() };
+    let cluster = Cluster { id: "c1".into(), spec: Some(spec), ..Cluster::default() };
+    let result = store.transact(0, |tx| {
+        tx.create(cluster.clone())?;
+        nodes.iter().try_for_each(|node| tx.create(node.clone()))
+    });
+    result.await.map_err(|e: StoreError| e).unwrap();
+    store
+}
+
+fn with_three_managers(workers: &[Node]) -> Vec<Node> {
+    let managers = ["m1", "m2", "m3"].map(|id| node(id, NodeRole::Manager, false));
+    managers.into_iter().chain(workers.iter().cloned()).collect()
+}
+
+/// What is done after `members` have been as they are for `time`.
+fn change_after(view: &View, members: &[MemberState], elapsed: i64) -> Option<RoleChange> {
+    let mut outages = Outages::default();
+    outages.record(members, 7);
+    next_role_change(view, members, &outages, 7 + elapsed)
+}
+
+#[tokio::test]
+async fn promotes_spare_after_threshold_only_if_enabled() {
+    let workers = [node("w1", NodeRole::Worker, false), node("w2", NodeRole::Worker, true)];
+    let nodes = with_three_managers(&workers);
+    let one_down = members(3, &["m3"]);
+    let enabled = store(3, &nodes).await.view();
+    assert_eq!(
+        change_after(&enabled, &one_down, THRESHOLD),
+        Some(RoleChange::Promote("w2".into()))
+    );
+    assert_eq!(change_after(&enabled, &one_down, THRESHOLD - 1), None);
+    assert_eq!(change_after(&enabled, &members(3, &[]), THRESHOLD), None);
+    let disabled = store(0, &nodes).await.view();
+    assert_eq!(change_after(&disabled, &one_down, THRESHOLD), None);
+}
+
+#[tokio::test]
+async fn demotes_unreachable_manager_once_spare_is_reachable() {
+    let mut nodes = with_three_managers(&[]);
+    nodes.push(node("m4", NodeRole::Manager, true));
+    let view = store(3, &nodes).await.view();
+    assert_eq!(
+        change_after(&view, &members(4, &["m3"]), THRESHOLD),
+        Some(RoleChange::Demote("m3".into()))
+    );
+}
+
+#[tokio::test]
+async fn waits_for_quorum_spare_and_pending_changes() {
+    let one_down = members(3, &["m3"]);
+    // Set aside, but down, drained, or already asked for.
+    let mut down = node("w1", NodeRole::Worker, true);
+    down.status.as_mut().unwrap().set_state(NodeState::NodeDown);
+    let mut drained = node("w2", NodeRole::Worker, true);
+    drained.spec.as_mut().unwrap().set_availability(NodeAvailability::Drain);
+    let view = store(3, &with_three_managers(&[down, drained])).await.view();
+    assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
+    let mut promoting = node("w1", NodeRole::Worker, true);
+    promoting.spec.as_mut().unwrap().set_desired_role(NodeRole::Manager);
+    let spare = node("w2", NodeRole::Worker, true);
+    let view = store(3, &with_three_managers(&[promoting, spare])).await.view();
+    assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
+    // Promoted, but not a voter yet.
+    let view = store(3, &with_three_managers(&[node("m4", NodeRole::Manager, true)])).await.view();
+    assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
+    // Two of four are silent: without one of them two of three would have to answer, and do; without quorum nothing helps.
+    let mut nodes = with_three_managers(&[]);
+    nodes.push(node("m4", NodeRole::Manager, false));
+    let view = store(2, &nodes).await.view();
+    let step = change_after(&view, &members(4, &["m3", "m4"]), THRESHOLD);
+    assert_eq!(step, Some(RoleChange::Demote("m3".into())));
+    let view = store(1, &nodes).await.view();
+    assert_eq!(change_after(&view, &members(4, &["m2", "m3", "m4"]), THRESHOLD), None);
+}
+
+#[test]
+fn recovery_resets_outage_timer() {
+    let mut outages = Outages::default();
+    outages.record(&members(3, &["m2", "m3"]), 0);
+    outages.record(&members(3, &["m3"]), SECOND);
+    outages.record(&members(3, &["m2", "m3"]), 2 * SECOND);
+    assert_eq!(outages.expired(THRESHOLD, DEFAULT_REPLACE_AFTER), ["m3"]);
+    assert_eq!(outages.expired(THRESHOLD + 2 * SECOND, DEFAULT_REPLACE_AFTER), ["m3", "m2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sets_desired_role_and_honors_configured_threshold() {
+    let store = store(3, &with_three_managers(&[node("w1", NodeRole::Worker, true)])).await;
+    let change = store.transact(0, |tx| {
+        let mut cluster = tx.view().cluster().cloned().unwrap();
+        let spec = cluster.spec.as_mut().unwrap();
+        spec.manager_replace_after = Some(to_proto(Duration::from_secs(60)));
+        tx.update(cluster)
+    });
+    change.await.map_err(|e: StoreError| e).unwrap();
+    let controller = StandbyController::new(store.clone(), Managers::Standalone, Clock::system());
+    controller.apply(&RoleChange::Promote("w1".into())).await.unwrap();
+    let desired_role =
+        |id: &str| store.view().get::<Node>(id).unwrap().spec.as_ref().unwrap().desired_role();
+    assert_eq!(desired_role("w1"), NodeRole::Manager);
+    // By a clock of its own: 60 s are long here.
+    let time = Arc::new(AtomicI64::new(0));
+    let one_down = members(3, &["m3"]);
+    let mut outages = Outages::default();
+    outages.record(&one_down, time.load(Ordering::Relaxed));
+    controller.apply(&RoleChange::Demote("w1".into())).await.unwrap();
+    time.store(59 * SECOND, Ordering::Relaxed);
+    let now = || time.load(Ordering::Relaxed);
+    assert_eq!(next_role_change(&store.view(), &one_down, &outages, now()), None);
+    time.store(60 * SECOND, Ordering::Relaxed);
+    let step = next_role_change(&store.view(), &one_down, &outages, now());
+    assert_eq!(step, Some(RoleChange::Promote("w1".into())));
+}

@@ -1,0 +1,97 @@
+//! Requests that are sent again, to whatever manager there is, while leaders go; and reads that see every write.
+
+use tonic::Request;
+use tonic::metadata::MetadataMap;
+
+use super::*;
+
+fn with_request_id<T>(message: T, id: &str) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(request_id::HEADER, id.parse().unwrap());
+    request
+}
+
+fn label_update(secret: &Secret, value: &str) -> UpdateSecretRequest {
+    let mut spec = secret.spec.clone().unwrap();
+    spec.annotations.as_mut().unwrap().labels.insert("value".into(), value.into());
+    let version = secret.meta.as_ref().unwrap().version;
+    UpdateSecretRequest { secret_id: secret.id.clone(), version, spec: Some(spec) }
+}
+
+impl Host {
+    async fn secret(&self, name: &str) -> Result<Secret, tonic::Status> {
+        let request = GetSecretRequest { secret: name.into() };
+        Ok(self.control().get_secret(request).await?.into_inner().secret.unwrap())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retried_update_returns_same_result_after_failover() {
+    let first = bootstrap().await;
+    let token = first.manager_token().await;
+    let second = join(&first, &token).await;
+    let third = join(&first, &token).await;
+    retry(|| second.add_secret("s")).await;
+    let update = label_update(&second.secret("s").await.unwrap(), "new");
+    let response =
+        second.control().update_secret(with_request_id(update.clone(), "r1")).await.unwrap();
+    let updated = response.into_inner().secret.unwrap();
+    first.stop().await;
+    let resend =
+        async || third.control().update_secret(with_request_id(update.clone(), "r1")).await;
+    assert_eq!(retry(resend).await.into_inner().secret.unwrap(), updated);
+    let removal = || RemoveSecretRequest { secret: "s".into() };
+    for host in [&second, &third] {
+        retry(async || host.control().remove_secret(with_request_id(removal(), "r2")).await).await;
+    }
+    second.stop().await;
+    third.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_observe_writes_through_other_managers() {
+    let first = bootstrap().await;
+    let token = first.manager_token().await;
+    let second = join(&first, &token).await;
+    let third = join(&first, &token).await;
+    retry(|| second.add_secret("s")).await;
+    for n in 0..30 {
+        let (writer, reader) = if n % 2 == 0 { (&second, &third) } else { (&third, &first) };
+        let value = n.to_string();
+        let update = label_update(&writer.secret("s").await.unwrap(), &value);
+        writer.control().update_secret(update).await.unwrap();
+        let annotations = reader.secret("s").await.unwrap().spec.unwrap().annotations.unwrap();
+        assert_eq!(annotations.labels["value"], value);
+    }
+    for host in [&first, &second, &third] {
+        host.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_serves_replica_reads_with_read_your_writes() {
+    let first = bootstrap().await;
+    let second = join(&first, &first.manager_token().await).await;
+    let read = async || {
+        let mut request = Request::new(ListSecretsRequest::default());
+        replica_read::allow(&mut request);
+        second.control().list_secrets(request).await
+    };
+    for n in 1..=30 {
+        let name = format!("s{n}");
+        retry(|| second.add_secret(&name)).await;
+        let secrets = retry(async || read().await).await.into_inner().secrets;
+        assert_eq!(secrets.len(), n);
+    }
+    // The leader signs its answers.
+    let has_version = |metadata: &MetadataMap| metadata.contains_key(replica_read::VERSION);
+    let served_locally = async || match read().await {
+        Ok(response) if !has_version(response.metadata()) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    retry(served_locally).await;
+    let list = async || second.control().list_secrets(ListSecretsRequest::default()).await;
+    assert!(has_version(retry(list).await.metadata()));
+    second.stop().await;
+    first.stop().await;
+}

@@ -1,0 +1,231 @@
+//! Puts waiting tasks on nodes: the scheduler chooses, the allocator gives addresses, and a task that has to wait says why.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{
+    GenericResource, NetworkAttachmentConfig, Node, PlacementStrategy, Service, Task, TaskState,
+};
+use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, Preemption, schedule};
+
+use super::allocate::{Pools, allocate_service, attach_task};
+use super::orchestrate::depends_on;
+use super::pass::Pass;
+
+mod predecessor;
+pub(crate) mod volume_affinity;
+
+use volume_affinity::schedule_with_affinity;
+
+/// Waiting tasks of one service and spec, in the order in which they are served.
+type PendingTasks = BTreeMap<(String, u64), Vec<Task>>;
+
+/// Places what waits of these services. Returns the services of which something still waits.
+pub(crate) fn schedule_pending(
+    pass: &mut Pass<'_>,
+    pools: &mut Option<Pools>,
+    services: impl Iterator<Item = String>,
+) -> std::collections::BTreeSet<String> {
+    let mut pending = PendingTasks::new();
+    let services: Vec<String> = services.collect();
+    for service_id in &services {
+        let allocated = allocate_service(pass, pools, service_id);
+        let blocked = pass.service(service_id).and_then(|service| {
+            Some((service.spec_version, depends_on::wait_reason(pass, service)?))
+        });
+        for task in pending_tasks(pass, service_id) {
+            match (&allocated, &blocked) {
+                // Tasks of the spec before an update wait for nothing.
+                (Ok(()), Some((version, reason))) if task.spec_version == *version => {
+                    pass.set_observed_state(&task.id, TaskState::Pending, reason);
+                }
+                (Ok(()), _) => {
+                    let group = (service_id.clone(), task.spec_version);
+                    pending.entry(group).or_default().push(task);
+                }
+                (Err(reason), _) => pass.set_observed_state(&task.id, TaskState::Pending, reason),
+            }
+        }
+    }
+    if !pending.is_empty() {
+        assign(pass, pools, &pending);
+    }
+    // Also those that wait as before, of which nothing is written.
+    let has_pending = |id: &String| pass.tasks_of_service(id).any(is_pending);
+    services.into_iter().filter(has_pending).collect()
+}
+
+pub(crate) fn is_pending(task: &Task) -> bool {
+    task.should_run() && task.state() < TaskState::Assigned
+}
+
+fn pending_tasks(pass: &Pass<'_>, service_id: &str) -> Vec<Task> {
+    let pending = pass.tasks_of_service(service_id).filter(|t| is_pending(t));
+    let mut tasks: Vec<Task> = pending.cloned().collect();
+    tasks.sort_by(|a, b| (a.slot, &a.id).cmp(&(b.slot, &b.id)));
+    tasks
+}
+
+fn assign(pass: &mut Pass<'_>, pools: &mut Option<Pools>, pending: &PendingTasks) {
+    let mut cluster = pass.cache.take_cluster();
+    apply_pending(pass, &mut cluster);
+    decide(pass, pools, pending, &mut cluster);
+    revert_pending(pass, &mut cluster);
+    pass.cache.restore_cluster(cluster);
+}
+
+fn decide(
+    pass: &mut Pass<'_>,
+    pools: &mut Option<Pools>,
+    pending: &PendingTasks,
+    cluster: &mut ClusterView,
+) {
+    let services: BTreeMap<&str, Service> = pending
+        .keys()
+        .filter_map(|(id, _)| Some((id.as_str(), pass.service(id)?.clone())))
+        .collect();
+    let drivers = network_drivers(pass);
+    let mut groups: Vec<Group<'_>> = pending
+        .iter()
+        .filter_map(|((service_id, _), tasks)| {
+            let tasks: Vec<&Task> = tasks.iter().collect();
+            task_group(services.get(service_id.as_str())?, &tasks, &drivers)
+        })
+        .collect();
+    // Stable: equal ones are served in the order of their services' ids.
+    groups.sort_by_key(|group| {
+        std::cmp::Reverse(services.get(group.service_id).map(Service::priority))
+    });
+    groups.iter_mut().for_each(|group| predecessor::set_predecessors(pass, group));
+    let mut decisions = schedule_with_affinity(pass, cluster, &mut groups);
+    decisions.extend(schedule(cluster, &groups, pass.now));
+    for decision in decisions {
+        let Some(task) = pass.task(&decision.task_id).cloned() else { continue };
+        let Some(service) = services.get(task.service_id.as_str()) else { continue };
+        let stop_first_reason = match &decision.outcome {
+            Outcome::StopFirst { reason, .. } => reason.clone(),
+            _ => String::new(),
+        };
+        let result = match decision.outcome {
+            Outcome::Unschedulable(reason) => Err(reason),
+            Outcome::Preempt(preemption) => {
+                // All are placed: its room need not be kept any longer.
+                cluster.remove_task(&preemption.node_id, &task.id);
+                Err(preempt(pass, service, &task, &preemption))
+            }
+            Outcome::Node(node_id) | Outcome::StopFirst { node_id, .. } => {
+                let claims = cluster.claims(&node_id, &task.id).to_vec();
+                assign_to_node(pass, pools, service, &task, (&node_id, claims, &stop_first_reason))
+                    .inspect_err(|_| cluster.remove_task(&node_id, &task.id))
+                    .map_err(|reason| predecessor::reclaim_address(pass, pools, &task, reason))
+            }
+        };
+        if let Err(reason) = result {
+            pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+        }
+    }
+}
+
+/// Tasks of one service and spec, as the scheduler sees them; `drivers` as [`drivers`] has them.
+pub(crate) fn task_group<'a>(
+    service: &'a Service,
+    tasks: &[&'a Task],
+    drivers: &'a BTreeMap<String, String>,
+) -> Option<Group<'a>> {
+    let first = tasks.first();
+    let spec = first.map_or_else(|| service.task_spec(), |task| task.spec.as_deref())?;
+    let network = |config: &'a NetworkAttachmentConfig| drivers.get(&config.target);
+    Some(Group {
+        service_id: &service.id,
+        spec_version: first.map_or(service.spec_version, |task| task.spec_version),
+        spec,
+        ports: service.endpoint.as_ref().map_or(&[][..], |e| &e.ports),
+        network_drivers: spec.networks.iter().filter_map(network).map(String::as_str).collect(),
+        tasks: tasks.iter().map(|task| candidate(task)).collect(),
+    })
+}
+
+/// Driver by network id.
+pub(crate) fn network_drivers(pass: &Pass<'_>) -> BTreeMap<String, String> {
+    pass.all_networks().map(|n| (n.id.clone(), n.driver().name().to_owned())).collect()
+}
+
+/// Tells those to stop that are in the way of a more important task. Returns what that one waits for.
+fn preempt(pass: &mut Pass<'_>, service: &Service, task: &Task, preemption: &Preemption) -> String {
+    let reason = format!("displaced by {}, priority {}", task.slot_name(), service.priority());
+    for id in &preemption.displaced {
+        pass.edit_task(id, |t| t.eviction_reason.clone_from(&reason));
+        pass.raise_desired_state(id, TaskState::Shutdown);
+    }
+    let host = pass.node(&preemption.node_id).map_or("", Node::hostname);
+    if preemption.displaced.is_empty() {
+        format!("waits for tasks that are stopping on {host}")
+    } else {
+        format!("waits for less important tasks to stop on {host}")
+    }
+}
+
+fn candidate(task: &Task) -> Candidate<'_> {
+    let node_id = Some(task.node_id.as_str()).filter(|id| !id.is_empty());
+    Candidate { task_id: &task.id, node_id, predecessor: None }
+}
+
+fn assign_to_node(
+    pass: &mut Pass<'_>,
+    pools: &mut Option<Pools>,
+    service: &Service,
+    task: &Task,
+    (node_id, claims, stop_first_reason): (&str, Vec<GenericResource>, &str),
+) -> Result<(), String> {
+    let pools = pools.get_or_insert_with(|| Pools::new(pass));
+    let networks = attach_task(pass, pools, service, task, node_id)?;
+    let message = if task.node_id.is_empty() {
+        "scheduler assigned task to node"
+    } else {
+        "scheduler confirmed task can run on preassigned node"
+    };
+    pass.edit_task(&task.id, |t| {
+        node_id.clone_into(&mut t.node_id);
+        t.networks = networks;
+        t.assigned_generic_resources = claims;
+        stop_first_reason.clone_into(&mut t.stop_first_reason);
+        t.endpoint.clone_from(&service.endpoint);
+    });
+    let message = if stop_first_reason.is_empty() {
+        message.to_owned()
+    } else {
+        format!("{message} (stop-first: {stop_first_reason})")
+    };
+    pass.set_observed_state(&task.id, TaskState::Assigned, &message);
+    Ok(())
+}
+
+/// The scheduler's picture of the pass.
+pub(crate) fn scheduler_view(pass: &Pass<'_>) -> ClusterView {
+    let mut cluster = pass.cache.cluster().clone();
+    apply_pending(pass, &mut cluster);
+    cluster
+}
+
+/// Turns the picture of the view into that of the pass.
+fn apply_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
+    // Of nodes, passes write nothing that matters here.
+    for (id, task) in &pass.tasks {
+        cluster.replace_task(pass.view.get(id), task.as_ref());
+    }
+    let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
+    cluster.strategy = spec.map_or(PlacementStrategy::Spread, |s| s.placement_strategy());
+    let priority_entry = |s: &Service| (s.priority() != 0).then(|| (s.id.clone(), s.priority()));
+    cluster.priorities = spec
+        .is_some_and(|s| s.preemption)
+        .then(|| pass.all_services().filter_map(priority_entry).collect());
+}
+
+/// Turns the picture of the pass, with what was placed, into that of the view.
+fn revert_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
+    for (id, task) in &pass.tasks {
+        task.iter().for_each(|task| cluster.purge_task(task));
+        pass.view.get::<Task>(id).into_iter().for_each(|task| cluster.put_task(task));
+    }
+    cluster.strategy = PlacementStrategy::default();
+    cluster.priorities = None;
+}

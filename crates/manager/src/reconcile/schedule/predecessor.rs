@@ -1,0 +1,64 @@
+//! Tasks that take their turn: each has its node, and is prepared there, while the task before it in its slot still runs. Which
+//! that is, is found out here; `scheduler` then sees what it occupies, and what is free without it.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Task, TaskState, UpdateOrder};
+use swarm_scheduler::{Group, Predecessor};
+
+use crate::reconcile::allocate::Pools;
+use crate::reconcile::pass::Pass;
+use crate::reconcile::slot::node_condition::NodeCondition;
+use crate::reconcile::slot::{Slot, update_order};
+
+/// Writes to the group's tasks which ones they are to take over from.
+pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut Group<'d>) {
+    let is_replacement =
+        |id: &str| pass.task(id).is_some_and(|t| t.desired_state() == TaskState::Ready);
+    if !group.tasks.iter().any(|task| is_replacement(task.task_id)) {
+        return;
+    }
+    let Some(service) = pass.service(group.service_id) else { return };
+    let may_overlap = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
+    let running = pass.tasks_of_service(group.service_id).filter(|t| is_active(pass, t));
+    let by_slot: BTreeMap<Slot, &Task> = running.map(|task| (Slot::for_task(task), task)).collect();
+    for candidate in group.tasks.iter_mut().filter(|task| is_replacement(task.task_id)) {
+        let Some(task) = pass.task(candidate.task_id) else { continue };
+        candidate.predecessor = by_slot.get(&Slot::for_task(task)).map(|old| Predecessor {
+            task_id: &old.id,
+            node_id: &old.node_id,
+            may_overlap,
+        });
+    }
+}
+
+/// It is where it is to be, until another one takes over.
+fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
+    task.should_run()
+        && task.is_on_node()
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
+}
+
+/// Has the task before this one stop if that has the last address, so that this one gets it. Returns what it waits for.
+pub(crate) fn reclaim_address(
+    pass: &mut Pass<'_>,
+    pools: &mut Option<Pools>,
+    task: &Task,
+    reason: String,
+) -> String {
+    let Some(pools) = pools.as_mut().filter(|_| task.desired_state() == TaskState::Ready) else {
+        return reason;
+    };
+    let slot = Slot::for_task(task);
+    let predecessor = pass
+        .tasks_of_service(&task.service_id)
+        .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_active(pass, t))
+        .find(|t| t.networks.iter().any(|n| pools.is_full(pass, &n.network_id)))
+        .map(|t| t.id.clone());
+    let Some(predecessor) = predecessor else { return reason };
+    pass.raise_desired_state(&predecessor, TaskState::Shutdown);
+    pass.edit_task(&task.id, |t| {
+        "no address is free for both".clone_into(&mut t.stop_first_reason)
+    });
+    format!("waits for the address of the task before it: {reason}")
+}

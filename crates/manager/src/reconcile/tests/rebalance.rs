@@ -1,0 +1,55 @@
+//! Tasks that move to make nodes more equal.
+
+use swarm_api::Mount;
+use swarm_scheduler::Limits;
+
+use super::*;
+use crate::reconcile::{plan_relocations, relocate};
+
+/// Has as many tasks moved as help, and returns how many that were.
+fn rebalance(world: &World) -> usize {
+    let moves = plan_relocations(&world.store.view(), world.now, Limits { moves: 100, slack: 2 });
+    block_on(world.store.transact(world.now, |tx| relocate(tx, &moves))).unwrap()
+}
+
+fn node_ids(world: &World, service: &str) -> Vec<String> {
+    let mut node_ids: Vec<String> = world.live(service).into_iter().map(|t| t.node_id).collect();
+    node_ids.sort();
+    node_ids
+}
+
+#[test]
+fn moves_tasks_to_new_node_without_losing_replicas() {
+    let mut world = World::new(&["a"]);
+    world.service("web", 4, |_| {});
+    world.converge();
+    world.node("b");
+    world.converge();
+    assert_eq!(node_ids(&world, "web"), ["a"; 4], "by itself nothing moves");
+    assert_eq!(rebalance(&world), 2);
+    for _ in 0..10 {
+        world.run_passes();
+        assert!(world.running("web") >= 4);
+        world.run_agents();
+    }
+    world.advance(60);
+    assert_eq!(node_ids(&world, "web"), ["a", "a", "b", "b"]);
+    assert_eq!(rebalance(&world), 0, "moving comes to an end");
+    let moved: Vec<Task> =
+        world.tasks("web").into_iter().filter(|t| !t.eviction_reason.is_empty()).collect();
+    assert_eq!(moved.len(), 2);
+    assert!(moved.iter().any(|t| t.eviction_reason.ends_with("are on a, 0 on b")), "{moved:?}");
+}
+
+#[test]
+fn skips_tasks_that_cannot_overlap() {
+    let mut world = World::new(&["a"]);
+    world.service("files", 3, |s| {
+        let mount = Mount { source: "data".into(), target: "/data".into(), ..Mount::default() };
+        template(s).container.as_mut().unwrap().mounts.push(mount);
+    });
+    world.converge();
+    world.node("b");
+    world.converge();
+    assert_eq!(rebalance(&world), 0);
+}

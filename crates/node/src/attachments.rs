@@ -1,0 +1,104 @@
+//! Where the containers of this host's users and the node's agent meet: in networks of the cluster.
+
+use std::net::Ipv4Addr;
+
+use futures::future::BoxFuture;
+use swarm_agent::attachments::{Allocation, AttachmentError, Attachments};
+use swarm_api::{ContainerAttachment as ProtoAttachment, NetworkAssignment};
+use swarm_dns::supervisor::Supervisor;
+use swarm_standalone::Containers;
+use swarm_standalone::cluster::{AttachError, ClusterAttachment, ClusterNetwork, ClusterNetworks};
+use tonic::Code;
+
+/// Networks of the cluster for the containers of users.
+pub struct ClusterAttachments(pub Attachments);
+
+impl ClusterNetworks for ClusterAttachments {
+    fn attach(
+        &self,
+        attachment: ClusterAttachment,
+        dns: Supervisor,
+    ) -> BoxFuture<'static, Result<(ClusterNetwork, Ipv4Addr), AttachError>> {
+        let attachments = self.0.clone();
+        Box::pin(async move {
+            let allocation =
+                attachments.attach(to_proto(attachment), dns).await.map_err(to_join_error)?;
+            let invalid = || AttachError::Rejected(format!("address {}", allocation.address));
+            to_cluster_network(&allocation).ok_or_else(invalid)
+        })
+    }
+
+    fn detach(&self, container: &str, network: Option<&str>) {
+        self.0.detach(container, network);
+    }
+
+    fn rename(&self, container: &str, name: &str) {
+        self.0.rename(container, name);
+    }
+
+    fn is_member(&self) -> bool {
+        self.0.is_member()
+    }
+
+    fn resume(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>) {
+        self.0.restore(attachments.into_iter().map(to_proto).collect(), dns);
+    }
+}
+
+fn to_proto(attachment: ClusterAttachment) -> ProtoAttachment {
+    ProtoAttachment {
+        container_id: attachment.container,
+        network_id: attachment.network,
+        address: attachment.address.map(|address| address.to_string()).unwrap_or_default(),
+        name: attachment.name,
+        aliases: attachment.aliases,
+        ..ProtoAttachment::default()
+    }
+}
+
+fn to_join_error(error: AttachmentError) -> AttachError {
+    match error {
+        AttachmentError::NoCluster | AttachmentError::Rejected { code: Code::NotFound, .. } => {
+            AttachError::NotFound
+        }
+        AttachmentError::Timeout => AttachError::Unavailable(error.to_string()),
+        AttachmentError::Rejected { reason, .. } => AttachError::Rejected(reason),
+    }
+}
+
+/// The network as containers know it, with the address there.
+fn to_cluster_network(allocation: &Allocation) -> Option<(ClusterNetwork, Ipv4Addr)> {
+    let (network, address) = (&allocation.network, allocation.address.parse().ok()?);
+    let NetworkAssignment { subnet, extra_subnets, spec, .. } = &**network;
+    let mut subnets = std::iter::once(subnet).chain(extra_subnets);
+    let cluster_network = ClusterNetwork {
+        id: network.id.clone(),
+        name: network.name.clone(),
+        subnet: subnets.find_map(|text| {
+            text.parse::<ipnet::Ipv4Net>().ok().filter(|subnet| subnet.contains(&address))
+        })?,
+        gateway: network.gateway.parse().ok()?,
+        subnet6: network.subnet6.parse().ok(),
+        gateway6: network.gateway6.parse().ok(),
+        is_internal: spec.as_ref().is_some_and(|spec| spec.internal),
+    };
+    Some((cluster_network, address))
+}
+
+/// Takes containers out of networks of the cluster that have lost their place there. Never ends.
+pub async fn handle_revocations(attachments: Attachments, containers: Containers) {
+    loop {
+        for (attachment, reason) in attachments.wait_revoked().await {
+            let ProtoAttachment { container_id, network_id, name, .. } = attachment;
+            tracing::warn!(
+                container = %name, network = %network_id, reason,
+                "a container leaves a network of the cluster"
+            );
+            if let Err(error) = containers.force_detach(&container_id, &network_id).await {
+                tracing::warn!(container = %name, %error, "could not take a container out");
+                // It has gone meanwhile.
+                attachments.detach(&container_id, Some(&network_id));
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! What Docker's clients are told of this host and that does not change while the daemon runs.
+
+use std::io;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use nix::sys::statfs::{self, FsType, statfs};
+use swarm_agent::{LocalState, NodeInfo};
+use swarm_docker_api::{NodeAssignments, SystemInfo};
+use swarm_engine::image::InsecureRegistry;
+
+use crate::host::Host;
+
+/// Keeps the daemon's id, in the state folder.
+const ID_FILE: &str = "engine-id";
+/// Names the host's distribution (os-release(5)).
+const OS_RELEASE: &str = "/etc/os-release";
+
+/// Reads them, and gives the daemon its id when it starts for the first time.
+pub async fn collect(host: &Host) -> Result<SystemInfo> {
+    let root = host.args.state_dir.clone();
+    let read = move || -> io::Result<_> {
+        let release = std::fs::read_to_string(OS_RELEASE).unwrap_or_default();
+        Ok((load_or_create_id(&root.join(ID_FILE))?, distribution(&release), file_system(&root)))
+    };
+    let read = tokio::task::spawn_blocking(read).await?;
+    let (id, distribution, filesystem) = read.context("read or write the id of the daemon")?;
+    let kernel = nix::sys::utsname::uname().context("ask the kernel's release")?;
+    let args = &host.args;
+    let insecure = args.registry_access().insecure;
+    let node_info = NodeInfo::new(
+        args.hostname.clone(),
+        String::new(),
+        String::new(),
+        args.label_map(),
+        host.generic_resources.clone(),
+    );
+    let audit = host.audit.clone();
+    let local_state = host.local_state.subscribe();
+    Ok(SystemInfo {
+        id,
+        version: env!("CARGO_PKG_VERSION").into(),
+        kernel: kernel.release().to_string_lossy().into_owned(),
+        distribution,
+        root: args.state_dir.clone(),
+        filesystem,
+        insecure_registries: insecure.iter().map(registry_name).collect(),
+        describe: Box::new(move || node_info.describe()),
+        assignments: Box::new(move || assigned(local_state.borrow().as_ref())),
+        record_audit: Box::new(move |event| audit.record(event)),
+    })
+}
+
+fn assigned(local_state: Option<&LocalState>) -> NodeAssignments {
+    let Some(local_state) = local_state else { return NodeAssignments::default() };
+    NodeAssignments { tasks: local_state.tasks(), networks: local_state.networks() }
+}
+
+fn registry_name(registry: &InsecureRegistry) -> String {
+    match registry {
+        InsecureRegistry::Host(host) => host.clone(),
+        InsecureRegistry::Network(network) => network.to_string(),
+    }
+}
+
+/// The id that `file` has, or a new one.
+fn load_or_create_id(file: &Path) -> io::Result<String> {
+    match std::fs::read_to_string(file) {
+        Ok(id) if !id.trim().is_empty() => return Ok(id.trim().to_owned()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let id = uuid(rand::random());
+    swarm_disk::write_atomic(file, 0o600, id.as_bytes())?;
+    Ok(id)
+}
+
+/// A random UUID of these bits.
+fn uuid(bits: u128) -> String {
+    // Version 4, variant 1 (RFC 9562, section 5.4).
+    let bits = bits & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
+    let digits = format!("{bits:032x}");
+    let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
+    parts.join("-")
+}
+
+/// Its name for people and its version, as the text of `os-release` has them.
+fn distribution(release: &str) -> [String; 2] {
+    let value = |key: &str| {
+        let line = release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
+    };
+    [value("PRETTY_NAME"), value("VERSION_ID")]
+}
+
+/// What has `folder`, in Docker's words.
+fn file_system(dir: &Path) -> String {
+    let names: [(FsType, &str); 5] = [
+        (statfs::EXT4_SUPER_MAGIC, "extfs"),
+        (statfs::XFS_SUPER_MAGIC, "xfs"),
+        (statfs::BTRFS_SUPER_MAGIC, "btrfs"),
+        (statfs::TMPFS_MAGIC, "tmpfs"),
+        (statfs::OVERLAYFS_SUPER_MAGIC, "overlayfs"),
+    ];
+    let kind = statfs(dir).map(|stat| stat.filesystem_type());
+    let name = names.iter().find(|(magic, _)| kind == Ok(*magic)).map(|(_, name)| *name);
+    name.unwrap_or("<unknown>").to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn daemon_id_is_persistent() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(ID_FILE);
+        let first = load_or_create_id(&file).unwrap();
+        assert_eq!(load_or_create_id(&file).unwrap(), first);
+        assert_eq!(uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
+        assert_eq!(uuid(0), "00000000-0000-4000-8000-000000000000");
+    }
+
+    #[test]
+    fn parses_quoted_and_unquoted_os_release() {
+        let text = "PRETTY_NAME=\"Debian GNU/Linux 12 (bookworm)\"\nVERSION_ID=\"12\"\nID=debian\n";
+        assert_eq!(distribution(text), ["Debian GNU/Linux 12 (bookworm)", "12"]);
+        assert_eq!(distribution("VERSION_ID=9"), ["", "9"]);
+    }
+}

@@ -1,0 +1,291 @@
+//! Where the numbers are served, and to whom. On a loopback address everybody on the host may ask, without TLS, unless there is
+//! a token. On others a client proves itself: by its certificate, as for Docker's API, or by the token.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use http_body_util::Either;
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use swarm_agent::session_state::SessionState;
+use swarm_budget::{Account, Budgets, Caller, Protocol, Tier, origin};
+use swarm_ca::{ApiTls, ClientConnection};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::Exporter;
+use crate::host::Host;
+
+/// As OpenMetrics wants it.
+const OPENMETRICS_CONTENT_TYPE: HeaderValue =
+    HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
+const METRICS_PATH: &str = "/metrics";
+/// Connections at a time: a few collectors, each with one.
+const MAX_CONNECTIONS: usize = 64;
+/// As many of them may come from one address. Whoever has yet to show who he is makes room for others.
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
+/// A connection ends after this time, whatever it does. Collectors open another one.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(120);
+/// A client proves who it is, and sends its request, within this time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Most memory for the head of a request.
+const MAX_HEADER_SIZE: usize = 16 << 10;
+/// After an error of accept (out of descriptors) the next try waits.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A shorter token could be guessed.
+const MIN_TOKEN_LEN: usize = 16;
+
+/// An open port.
+pub struct MetricsServer {
+    listener: TcpListener,
+    auth: Arc<Authenticator>,
+    /// None while the node is in no cluster.
+    tls: watch::Receiver<Option<ApiTls>>,
+    budgets: Budgets,
+}
+
+/// Decides who may ask.
+struct Authenticator {
+    is_loopback: bool,
+    token_file: Option<PathBuf>,
+    session: watch::Receiver<SessionState>,
+}
+
+impl MetricsServer {
+    /// Listens, if the token can be read.
+    pub async fn bind(host: &Host, address: SocketAddr) -> Result<Self> {
+        let token_file = host.args.metrics_token_file.clone();
+        if let Some(file) = &token_file {
+            let token = read_token(file).await;
+            let token = token.with_context(|| format!("read the token in {}", file.display()))?;
+            ensure!(
+                token.len() >= MIN_TOKEN_LEN,
+                "the token in {} is shorter than {MIN_TOKEN_LEN} characters",
+                file.display()
+            );
+        }
+        let is_loopback = address.ip().is_loopback();
+        let auth = Authenticator { is_loopback, token_file, session: host.session.subscribe() };
+        let listener = TcpListener::bind(address).await?;
+        let (tls, budgets) = (host.api_tls.subscribe(), host.budgets.clone());
+        Ok(Self { listener, auth: Arc::new(auth), tls, budgets })
+    }
+
+    /// Answers until dropped.
+    pub async fn serve(self, exporter: Exporter) {
+        let exporter = Arc::new(exporter);
+        let limit =
+            self.budgets.connection_limit("visitor", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
+        loop {
+            let (tcp, remote) = match self.listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "could not accept a connection for metrics");
+                    sleep(ACCEPT_RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            let Some(permit) = limit.acquire(origin(remote.ip())) else { continue };
+            let (exporter, auth) = (exporter.clone(), self.auth.clone());
+            let tls = self.tls.borrow().clone();
+            let account = self.budgets.account(Caller::address(Tier::Visitor, remote.ip()));
+            tokio::spawn(async move {
+                let is_busy = permit.activity.busy();
+                let connection =
+                    account.run(handshake(tcp, tls, exporter, auth, account.clone(), is_busy));
+                // Who takes longer is cut off.
+                let connection = timeout(MAX_CONNECTION_AGE, connection);
+                let _ = permit.activity.evicted.run_until_cancelled(connection).await;
+            });
+        }
+    }
+}
+
+async fn handshake(
+    tcp: TcpStream,
+    tls: Option<ApiTls>,
+    exporter: Arc<Exporter>,
+    auth: Arc<Authenticator>,
+    account: Account,
+    is_busy: Arc<AtomicBool>,
+) {
+    if auth.is_loopback {
+        return serve_connection(tcp, String::new(), exporter, auth, account, is_busy).await;
+    }
+    // Without a certificate of its own, the node cannot say who it is.
+    let Some(tls) = tls.map(|tls| tls.with_optional_client_auth()) else { return };
+    match timeout(REQUEST_TIMEOUT, ClientConnection::accept(&tls, tcp)).await {
+        Ok(Ok(connection)) => {
+            let digest = connection.digest().to_owned();
+            serve_connection(connection, digest, exporter, auth, account, is_busy).await;
+        }
+        Ok(Err(error)) => tracing::debug!(%error, "refused a client that asked for metrics"),
+        Err(_) => {}
+    }
+}
+
+/// Answers on a connection whose client has shown the certificate with this digest, or none. `is_busy` is set while somebody is
+/// answered who may ask.
+async fn serve_connection<S>(
+    stream: S,
+    digest: String,
+    exporter: Arc<Exporter>,
+    auth: Arc<Authenticator>,
+    account: Account,
+    is_busy: Arc<AtomicBool>,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let service = service_fn(|request: Request<Incoming>| {
+        let (exporter, auth, digest, is_busy) = (&exporter, &auth, &digest, &is_busy);
+        let result = account.clone().serve(Protocol::Http, request, move |request| async move {
+            let (head, _) = request.into_parts();
+            match auth.authorize(&head, digest).await {
+                Ok(()) => {
+                    is_busy.store(true, Ordering::Relaxed);
+                    let response = handle_scrape(exporter).await;
+                    is_busy.store(false, Ordering::Relaxed);
+                    response
+                }
+                Err(response) => response,
+            }
+        });
+        async move {
+            Ok::<_, Infallible>(match result.await {
+                Ok(response) => response.map(Either::Left),
+                Err(exceeded) => {
+                    error_response(StatusCode::TOO_MANY_REQUESTS, &exceeded.to_string())
+                        .map(Either::Right)
+                }
+            })
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .max_buf_size(MAX_HEADER_SIZE)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Err(error) = connection.await {
+        tracing::debug!(%error, "a connection for metrics ended early");
+    }
+}
+
+async fn handle_scrape(exporter: &Exporter) -> Response<String> {
+    match exporter.scrape().await {
+        Ok(body) => {
+            let mut response = Response::new(body);
+            response.headers_mut().insert(CONTENT_TYPE, OPENMETRICS_CONTENT_TYPE);
+            response
+        }
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
+    }
+}
+
+fn error_response(status: StatusCode, message: &str) -> Response<String> {
+    let mut response = Response::new(format!("{message}\n"));
+    *response.status_mut() = status;
+    response
+}
+
+impl Authenticator {
+    async fn authorize(&self, request: &Parts, digest: &str) -> Result<(), Response<String>> {
+        if request.uri.path() != METRICS_PATH {
+            return Err(error_response(StatusCode::NOT_FOUND, "metrics are at /metrics"));
+        }
+        if request.method != Method::GET {
+            return Err(error_response(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered"));
+        }
+        let is_open = self.is_loopback && self.token_file.is_none();
+        if is_open || self.is_allowed_client(digest) || self.has_token(request).await {
+            return Ok(());
+        }
+        let message = "show the certificate of a client of the cluster, or the node's token";
+        let mut response = error_response(StatusCode::UNAUTHORIZED, message);
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        Err(response)
+    }
+
+    /// Whether the client is still on the managers' list.
+    fn is_allowed_client(&self, digest: &str) -> bool {
+        !digest.is_empty() && self.session.borrow().client(|c| c.digest == digest).is_some()
+    }
+
+    /// The file is read each time, so that a token can be replaced.
+    async fn has_token(&self, request: &Parts) -> bool {
+        let Some(file) = &self.token_file else { return false };
+        let presented = request.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
+        let Some(presented) = presented.and_then(|presented| presented.strip_prefix(b"Bearer "))
+        else {
+            return false;
+        };
+        match read_token(file).await {
+            Ok(token) => {
+                token.len() >= MIN_TOKEN_LEN
+                    && verify_slices_are_equal(presented, token.as_bytes()).is_ok()
+            }
+            Err(error) => {
+                let file = file.display();
+                tracing::warn!(%error, %file, "could not read the token for metrics");
+                false
+            }
+        }
+    }
+}
+
+async fn read_token(file: &Path) -> std::io::Result<String> {
+    Ok(tokio::fs::read_to_string(file).await?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn status(auth: &Authenticator, method: Method, path: &str, token: Option<&str>) -> u16 {
+        let mut request = Request::builder().method(method).uri(path);
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let result = auth.authorize(&request.body(()).unwrap().into_parts().0, "").await;
+        result.map_or_else(|response| response.status().as_u16(), |()| 200)
+    }
+
+    #[tokio::test]
+    async fn reloads_token_and_rejects_short_token() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        let session = watch::channel(SessionState::default()).1;
+        let auth = Authenticator { is_loopback: true, token_file: Some(file.clone()), session };
+        let scrape = async |token| status(&auth, Method::GET, METRICS_PATH, token).await;
+        assert_eq!(scrape(Some("a-token-of-some-length")).await, 401, "there is no file");
+        std::fs::write(&file, "a-token-of-some-length\n").unwrap();
+        assert_eq!(scrape(Some("a-token-of-some-length")).await, 200);
+        assert_eq!(scrape(Some("another-token-as-long.")).await, 401);
+        assert_eq!(scrape(None).await, 401);
+        std::fs::write(&file, "").unwrap();
+        assert_eq!(scrape(Some("")).await, 401);
+    }
+
+    #[tokio::test]
+    async fn only_loopback_allows_unauthenticated_access() {
+        let session = watch::channel(SessionState::default()).1;
+        let auth =
+            |is_loopback| Authenticator { is_loopback, token_file: None, session: session.clone() };
+        assert_eq!(status(&auth(true), Method::GET, METRICS_PATH, None).await, 200);
+        assert_eq!(status(&auth(false), Method::GET, METRICS_PATH, None).await, 401);
+        assert_eq!(status(&auth(true), Method::GET, "/", None).await, 404);
+        assert_eq!(status(&auth(true), Method::POST, METRICS_PATH, None).await, 405);
+    }
+}

@@ -1,0 +1,123 @@
+//! Opens the data plane: takes over what an earlier daemon has left, and removes what has no record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::Mutex;
+use tokio_util::task::TaskTracker;
+
+use super::port_reservation::reserve;
+use super::{Inner, NetConfig, NodeNet, SandboxState, State};
+use crate::change::Changes;
+use crate::error::Result;
+use crate::kernel::netns::NetNs;
+use crate::kernel::{netns, rps, sysctl};
+use crate::netfilter::conntrack::Flows;
+use crate::netfilter::nftables::Nftables;
+use crate::netlink::link::Links;
+use crate::network::underlay::Underlay;
+use crate::network::{Host, Network};
+use crate::record::Records;
+use crate::table::ipv4;
+use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
+
+impl NodeNet {
+    /// Opens the data plane. Namespaces, links and published ports of an earlier daemon are taken over as they are and keep
+    /// working. To have them verified and repaired, call [`NodeNet::apply`] for each network, then [`NodeNet::create_sandbox`]
+    /// for each container.
+    pub async fn open(config: NetConfig) -> Result<Self> {
+        let underlay = ipv4("data path", config.underlay)?;
+        let host_ns = match &config.host_netns {
+            Some(path) => NetNs::open(path)?,
+            None => NetNs::current()?,
+        };
+        let links = Links::open(&host_ns).await?;
+        sysctl::write(&host_ns, sysctl::host()).await?;
+        rps::enable_global_rfs(&host_ns).await?;
+        let records = Records::open(&config.run_dir).await?;
+        let state = State {
+            networks: restore_networks(&records).await?,
+            sandboxes: restore_sandboxes(&records, &host_ns).await?,
+            deleting: BTreeMap::new(),
+            ingress: records.ingress().await?,
+            nodes: records.nodes().await?,
+            flows: Flows::open(&host_ns).await?,
+            nftables: Nftables::open(&host_ns).await?,
+            rules: None,
+        };
+        let encrypted = state.networks.values().filter(|n| n.record.encrypted);
+        let restored = encrypted.map(|n| n.record.vni).collect();
+        let launcher = Launcher {
+            command: config.tunnel,
+            dir: records.tunnel_dir(),
+            host: host_ns,
+            exited: Arc::default(),
+        };
+        let tunnel = Tunnel::new(launcher, records.keyring().await?, restored);
+        let path = Underlay::open(&links, underlay).await?;
+        let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };
+        let host = Host::new(links, endpoint);
+        let (state, background) = (Mutex::new(state), TaskTracker::new());
+        let inner = Inner { host, records, underlay: path, tunnel, state, background };
+        let node = Self { inner: Arc::new(inner) };
+        let mut changes = Changes::default();
+        node.set_host_rules(&mut *node.inner.state.lock().await, &mut changes).await?;
+        Ok(node)
+    }
+}
+
+async fn restore_networks(records: &Records) -> Result<BTreeMap<String, Network>> {
+    let mut networks = BTreeMap::new();
+    for record in records.networks().await? {
+        let pin = records.network_pin(&record.id);
+        let id = record.id.clone();
+        if netns::is_pinned(&pin) {
+            networks.insert(id, Network::open(record, &pin).await?);
+        } else {
+            // After a restart of the machine nothing is left but the record.
+            records.delete_network(&id).await?;
+        }
+    }
+    for id in records.network_pins().await? {
+        if !networks.contains_key(&id) {
+            netns::delete(&records.network_pin(&id))?;
+        }
+    }
+    Ok(networks)
+}
+
+async fn restore_sandboxes(
+    records: &Records,
+    host: &NetNs,
+) -> Result<BTreeMap<String, SandboxState>> {
+    let mut sandboxes = BTreeMap::new();
+    for record in records.sandboxes().await? {
+        let id = record.id.clone();
+        if !netns::is_pinned(&records.sandbox_pin(&id)) {
+            records.delete_sandbox(&id).await?;
+            continue;
+        }
+        let mut reservations = Vec::new();
+        for bound in &record.ports {
+            let port = &bound.port;
+            let address = port.host_ip.map(|ip| ipv4("host ip", ip)).transpose()?;
+            match reserve(host, address, port.protocol, port.published).await {
+                Ok(reservation) => reservations.push(reservation),
+                // The rules lead to the container all the same, whoever holds the port.
+                Err(error) => tracing::warn!(
+                    sandbox = id, %error,
+                    "could not reserve a published port again"
+                ),
+            }
+        }
+        let ns = Some(NetNs::open(&records.sandbox_pin(&id))?);
+        let routed = BTreeMap::new();
+        sandboxes.insert(id, SandboxState { record, ns, ready: false, routed, reservations });
+    }
+    for id in records.sandbox_pins().await? {
+        if !sandboxes.contains_key(&id) {
+            netns::delete(&records.sandbox_pin(&id))?;
+        }
+    }
+    Ok(sandboxes)
+}

@@ -1,0 +1,147 @@
+//! Frames that machines, containers and programs forge for a network that is not encrypted.
+
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::time::{Duration, Instant};
+
+use super::harness::*;
+use crate::kernel::netns::NetNs;
+use crate::node::VXLAN_PORT;
+use crate::probe::spoof;
+
+const PORT: u16 = 7777;
+/// A frame that is accepted arrives within this time.
+const DELIVERY_TIMEOUT: Duration = Duration::from_millis(300);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Sends a frame for container 10.0.1.20 on host 1, as if from container 10.0.1.10 on host 0.
+async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
+    let source = SocketAddrV4::new(node_address(1, 0), PORT);
+    let node = SocketAddrV4::new(node_address(1, 1), PORT);
+    let mut frame = spoof::frame(4097, source, node, b"forged");
+    // The frame is for the node, the packet in it for a container there.
+    let target = 8 + 14 + 16;
+    frame[target..target + 4].copy_from_slice(&address(1, 20).octets());
+    let header = 8 + 14;
+    frame[header + 10..header + 12].fill(0);
+    let checksum = swarm_wireguard::checksum(&frame[header..header + 20]);
+    frame[header + 10..header + 12].copy_from_slice(&checksum);
+    let send = move || {
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        socket.set_broadcast(true).unwrap();
+        // A frame that cannot be sent does not arrive either.
+        drop(socket.send_to(&frame, (destination, VXLAN_PORT)));
+    };
+    from.run(send).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unencrypted_network_accepts_frames_only_from_nodes() {
+    let world = World::new(2).await;
+    world.apply(1, &[(1, 20)], |_| {}).await;
+    world.apply(2, &[(0, 30), (1, 31)], |_| {}).await;
+    let container = world.container(1, 1, 20, vec![]).await;
+    let listen = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
+    let listener = container.run(listen).await.unwrap();
+    listener.set_read_timeout(Some(DELIVERY_TIMEOUT)).unwrap();
+    let is_delivered = || listener.recv(&mut [0; 64]).is_ok();
+    let remote_container = world.container(0, 2, 30, vec![]).await;
+    let local_container = world.container(1, 2, 31, vec![]).await;
+    let other = Ipv4Addr::new(192, 0, 2, 77);
+    let links = crate::netlink::link::Links::open(&world.hosts[1].ns).await.unwrap();
+    links.add_address("eth0", other.into(), 24).await.unwrap();
+    for (sender, from) in [
+        ("a machine that is no node", &world.client),
+        ("a container of another network", &remote_container),
+        ("a container on the same host", &local_container),
+        ("a program of a node", &world.hosts[0].ns),
+    ] {
+        for destination in [underlay(1), other, Ipv4Addr::new(192, 0, 2, 255), Ipv4Addr::BROADCAST]
+        {
+            send_spoofed(from, destination).await;
+            assert!(
+                !is_delivered(),
+                "{sender} gets in at {destination}: {}",
+                ruleset(&world.hosts[1].ns).await
+            );
+        }
+    }
+    // The same frame is accepted from a node.
+    world.set_nodes(&[underlay(99)]).await;
+    let start = Instant::now();
+    loop {
+        send_spoofed(&world.client, underlay(1)).await;
+        if is_delivered() {
+            break;
+        }
+        assert!(start.elapsed() < TIMEOUT, "a node's frame is refused");
+    }
+    // The route to the node's address leads elsewhere, so a frame from here has a forged source.
+    for command in [
+        "ip link add elsewhere type veth peer name other-end",
+        "ip link set elsewhere up",
+        "ip link set other-end up",
+        "ip route add 192.0.2.100/32 dev elsewhere",
+    ] {
+        run_command(&world.hosts[1].ns, command).await;
+    }
+    send_spoofed(&world.client, underlay(1)).await;
+    assert!(!is_delivered(), "a machine that is not where the node is gets in");
+    run_command(&world.hosts[1].ns, "ip link delete elsewhere").await;
+    world.set_nodes(&[]).await;
+    send_spoofed(&world.client, underlay(1)).await;
+    assert!(!is_delivered(), "a machine that is no node any more gets in");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn containers_cannot_reach_wireguard_port() {
+    let world = World::new(2).await;
+    world.apply(1, &[(0, 10)], |_| {}).await;
+    let container = world.container(0, 1, 10, vec![]).await;
+    let port = world.hosts[0].net.data_path_port(true);
+    for (number, host) in world.hosts.iter().enumerate() {
+        for (port, is_open) in [(port + 1, true), (port, false)] {
+            let bind = move || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap();
+            let listener = host.ns.run(bind).await.unwrap();
+            let timeout = if is_open { TIMEOUT } else { DELIVERY_TIMEOUT };
+            listener.set_read_timeout(Some(timeout)).unwrap();
+            let send = move || {
+                let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+                socket.send_to(b"?", (underlay(number), port)).unwrap();
+            };
+            container.run(send).await.unwrap();
+            assert_eq!(listener.recv(&mut [0; 8]).is_ok(), is_open, "port {port} of host {number}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_filter_updates_despite_write_failures() {
+    let world = World::new(2).await;
+    world.apply(1, &[(1, 20)], |_| {}).await;
+    let container = world.container(1, 1, 20, vec![]).await;
+    let listen = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
+    let listener = container.run(listen).await.unwrap();
+    listener.set_read_timeout(Some(DELIVERY_TIMEOUT)).unwrap();
+    let is_accepted = async || {
+        send_spoofed(&world.client, underlay(1)).await;
+        listener.recv(&mut [0; 64]).is_ok()
+    };
+    let state = world.hosts[1].config.run_dir.join("net/state");
+    let record = state.join("nodes-addresses.json");
+    let blocker = state.join("nodes-addresses.json.part");
+    let before = std::fs::read(&record).unwrap();
+    std::fs::create_dir(&blocker).unwrap();
+    world.set_nodes(&[underlay(99)]).await;
+    let start = Instant::now();
+    while !is_accepted().await {
+        assert!(start.elapsed() < TIMEOUT, "a new node is locked out");
+    }
+    world.set_nodes(&[]).await;
+    assert!(!is_accepted().await, "a node that was removed still gets in");
+    world.set_nodes(&[underlay(98)]).await;
+    assert_eq!(std::fs::read(&record).unwrap(), before);
+    std::fs::remove_dir(&blocker).unwrap();
+    world.hosts[1].net.repair().await;
+    let contents = std::fs::read_to_string(&record).unwrap();
+    assert!(contents.contains(&underlay(98).to_string()), "{contents}");
+}

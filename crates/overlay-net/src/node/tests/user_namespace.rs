@@ -1,0 +1,56 @@
+//! Containers with user namespaces of their own.
+
+use std::fs::File;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::harness::*;
+use crate::node::NodeNet;
+use crate::table::{Attachment, Protocol, Sandbox};
+
+/// `NS_GET_USERNS`: the user namespace that owns another one.
+const NS_GET_USERNS: libc::c_ulong = 0xb701;
+
+/// The number of the user namespace that owns the network namespace at `path`.
+fn owner_inode(path: &Path) -> u64 {
+    let network = File::open(path).unwrap();
+    // SAFETY: the request takes no argument, and returns a new descriptor.
+    let owner = unsafe {
+        let fd = libc::ioctl(network.as_raw_fd(), NS_GET_USERNS);
+        assert!(fd >= 0, "{}", std::io::Error::last_os_error());
+        OwnedFd::from_raw_fd(fd)
+    };
+    File::from(owner).metadata().unwrap().ino()
+}
+
+async fn create_sandbox(net: &NodeNet, last: u8) -> Sandbox {
+    let attachment = Attachment::new("net1", address(1, last));
+    let ports = vec![host_port(8000 + u16::from(last), 80, Protocol::Tcp)];
+    net.create_private_sandbox(&format!("c{last}"), vec![attachment], ports).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn private_sandbox_is_owned_and_reachable() {
+    let mut world = World::new(1).await;
+    world.apply(1, &[], |_| {}).await;
+    let plain = world.container(0, 1, 10, vec![]).await;
+    let (a, b) = (
+        create_sandbox(&world.hosts[0].net, 11).await,
+        create_sandbox(&world.hosts[0].net, 12).await,
+    );
+    let host = std::fs::metadata("/proc/self/ns/user").unwrap().ino();
+    let owners = [owner_inode(&a.netns), owner_inode(&b.netns)];
+    assert!(owners[0] != owners[1] && !owners.contains(&host));
+    assert!(a.ids.is_some() && b.ids.is_some() && a.ids != b.ids);
+    let inside = crate::kernel::netns::NetNs::open(&a.netns).unwrap();
+    serve_tcp(&inside, 80, "a").await;
+    assert_eq!(request_tcp(&plain, (address(1, 11), 80)).await.unwrap(), "a 10.0.1.10");
+    assert_eq!(request_tcp(&world.client, (underlay(0), 8011)).await.unwrap(), "a 192.0.2.100");
+    // The next daemon knows whose ids are whose.
+    world.hosts[0].net = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
+    world.apply(1, &[], |_| {}).await;
+    assert_eq!(create_sandbox(&world.hosts[0].net, 11).await, a);
+    assert_eq!(owner_inode(&a.netns), owners[0]);
+    assert!(world.hosts[0].net.repair().await.is_empty());
+}

@@ -1,0 +1,36 @@
+//! Forges a frame like an attacker outside of the network who claims to be one of its nodes. Pure.
+
+use std::net::SocketAddrV4;
+
+use swarm_wireguard::checksum;
+
+use crate::naming;
+
+const TTL: u8 = 64;
+const UDP: u8 = 17;
+
+/// The payload of a UDP datagram to the port of VXLAN (RFC 7348): a datagram in the network from one node's address to another's.
+pub(crate) fn frame(vni: u32, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
+    let mut frame = vec![0x08, 0, 0, 0];
+    frame.extend((vni << 8).to_be_bytes());
+    frame.extend(naming::node_mac(*to.ip()));
+    frame.extend(naming::node_mac(*from.ip()));
+    frame.extend([0x08, 0x00]);
+    let udp_len = (8 + payload.len()) as u16;
+    let mut header = [0; 20];
+    header[0] = 0x45;
+    header[2..4].copy_from_slice(&(udp_len + 20).to_be_bytes());
+    (header[8], header[9]) = (TTL, UDP);
+    header[12..16].copy_from_slice(&from.ip().octets());
+    header[16..20].copy_from_slice(&to.ip().octets());
+    let checksum = checksum(&header);
+    header[10..12].copy_from_slice(&checksum);
+    frame.extend(header);
+    frame.extend(from.port().to_be_bytes());
+    frame.extend(to.port().to_be_bytes());
+    frame.extend(udp_len.to_be_bytes());
+    // Without a checksum, which UDP allows over IPv4.
+    frame.extend([0, 0]);
+    frame.extend(payload);
+    frame
+}

@@ -1,0 +1,188 @@
+//! The leader's silence, as a member that follows it experiences it. Decides when that is reason for an election. Pure: time and
+//! chance are passed in.
+//!
+//! Silence counts only as far as this member was awake to hear: one that got no processor for two seconds has missed two seconds
+//! of heartbeats, and knows nothing of its leader.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::timeouts::Timeouts;
+
+/// What a member knows of its leader's silence.
+pub(super) struct FollowerTimer {
+    timeouts: Timeouts,
+    /// As the leader asked for it last.
+    election_timeout: Duration,
+    /// Whether there is a leader that was not given up yet.
+    has_leader: bool,
+    /// Elections that it has called since it heard of a leader.
+    attempts: u32,
+    /// Its own place between the shortest silence and the longest, from 0 to 1.
+    jitter: f64,
+    elapsed: Duration,
+    last_tick: Instant,
+}
+
+impl FollowerTimer {
+    /// That of a member which has heard of no leader yet.
+    pub(super) fn new(timeouts: Timeouts, now: Instant, jitter: f64) -> Self {
+        Self {
+            timeouts,
+            election_timeout: timeouts.election.0,
+            has_leader: false,
+            attempts: 0,
+            jitter,
+            elapsed: Duration::ZERO,
+            last_tick: now,
+        }
+    }
+
+    /// The leader has said something, and perhaps how patient its followers are to be.
+    pub(super) fn record_contact(&mut self, now: Instant, election_timeout: Option<Duration>) {
+        if let Some(requested) = election_timeout {
+            self.election_timeout = self.timeouts.election_timeout(requested);
+        }
+        (self.has_leader, self.attempts) = (true, 0);
+        self.restart(now);
+    }
+
+    /// This member has voted for another, or leads no more: somebody else has time to win.
+    pub(super) fn clear_leader(&mut self, now: Instant) {
+        self.has_leader = false;
+        self.restart(now);
+    }
+
+    fn restart(&mut self, now: Instant) {
+        self.elapsed = Duration::ZERO;
+        self.last_tick = now;
+    }
+
+    /// Whether to call an election now. `draw` is for the next one.
+    pub(super) fn is_expired(&mut self, now: Instant, jitter: impl FnOnce() -> f64) -> bool {
+        self.elapsed += self.active_time(now);
+        self.last_tick = now;
+        let is_expired = self.elapsed >= self.limit();
+        if is_expired {
+            self.clear_leader(now);
+            (self.attempts, self.jitter) = (self.attempts.saturating_add(1), jitter());
+        }
+        is_expired
+    }
+
+    /// When to look again.
+    pub(super) fn next_tick(&self) -> Duration {
+        self.limit().saturating_sub(self.elapsed).min(self.timeouts.heartbeat)
+    }
+
+    /// Whether this member still counts on its leader, and votes for nobody else.
+    pub(super) fn has_live_leader(&self, now: Instant) -> bool {
+        self.has_leader
+            && self.elapsed + self.active_time(now) < Timeouts::sticky_period(self.election_timeout)
+    }
+
+    pub(super) fn election_timeout(&self) -> Duration {
+        self.election_timeout
+    }
+
+    fn limit(&self) -> Duration {
+        if self.has_leader {
+            self.timeouts.with_jitter(self.election_timeout, self.jitter)
+        } else {
+            self.timeouts.election_backoff(self.attempts, self.jitter)
+        }
+    }
+
+    /// How much of the time since the last look this member would have heard its leader in.
+    fn active_time(&self, now: Instant) -> Duration {
+        (now - self.last_tick).min(self.timeouts.heartbeat * 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUTS: Timeouts = Timeouts {
+        heartbeat: Duration::from_millis(150),
+        election: (Duration::from_millis(1000), Duration::from_millis(1500)),
+    };
+
+    fn millis(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// When it calls an election after its leader's last word, if it wakes `late` each time. In the middle of its range.
+    fn time_to_election(
+        follower: &mut FollowerTimer,
+        last_contact: Instant,
+        wakeup_delay: Duration,
+    ) -> Duration {
+        let mut now = last_contact;
+        loop {
+            now += follower.next_tick() + wakeup_delay;
+            if follower.is_expired(now, || 0.5) {
+                return now - last_contact;
+            }
+        }
+    }
+
+    fn new_follower(now: Instant) -> FollowerTimer {
+        let mut follower = FollowerTimer::new(TIMEOUTS, now, 0.5);
+        follower.record_contact(now, None);
+        follower
+    }
+
+    #[test]
+    fn starts_election_after_default_timeout() {
+        let now = Instant::now();
+        let mut follower = new_follower(now);
+        assert_eq!(time_to_election(&mut follower, now, Duration::ZERO), millis(1250));
+        // It got no majority: soon another.
+        let next = now + millis(1250);
+        assert_eq!(time_to_election(&mut follower, next, Duration::ZERO), millis(500));
+        // On a machine where votes take that long, more time is what helps.
+        let next = next + millis(500);
+        assert_eq!(time_to_election(&mut follower, next, Duration::ZERO), millis(1000));
+    }
+
+    #[test]
+    fn ignores_time_while_suspended() {
+        let now = Instant::now();
+        let mut follower = new_follower(now);
+        let resumed_at = now + Duration::from_secs(60);
+        assert!(!follower.is_expired(resumed_at, || 0.5));
+        assert!(
+            follower.has_live_leader(resumed_at),
+            "nor does it vote for another that slept as well"
+        );
+    }
+
+    #[test]
+    fn delayed_member_still_starts_election() {
+        let now = Instant::now();
+        let elapsed = time_to_election(&mut new_follower(now), now, millis(500));
+        assert!((millis(2500)..millis(4000)).contains(&elapsed), "{elapsed:?}");
+    }
+
+    #[test]
+    fn honors_requested_timeout_up_to_maximum() {
+        let now = Instant::now();
+        let mut follower = new_follower(now);
+        follower.record_contact(now, Some(millis(2000)));
+        assert!(follower.has_live_leader(now + millis(250)));
+        assert_eq!(time_to_election(&mut follower, now, Duration::ZERO), millis(2500));
+        follower.record_contact(now, Some(Duration::from_secs(3600)));
+        assert_eq!(time_to_election(&mut follower, now, Duration::ZERO), millis(5000));
+    }
+
+    #[test]
+    fn granting_vote_clears_previous_leader() {
+        let now = Instant::now();
+        let mut follower = new_follower(now);
+        assert!(follower.has_live_leader(now));
+        follower.clear_leader(now);
+        assert!(!follower.has_live_leader(now));
+    }
+}

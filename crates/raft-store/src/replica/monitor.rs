@@ -1,0 +1,132 @@
+//! Follows the core's metrics: who leads, who is in the group, and whether the core still lives; and
+//! has the log kept within its limits. Logs which managers do not answer.
+
+use std::collections::BTreeMap;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use tokio::time::Instant;
+
+use super::Replica;
+use super::compaction::Compactor;
+use crate::erased_arc::ErasedArc;
+use crate::member::MemberState;
+use crate::raft::consensus::{Consensus, STOPPED};
+
+impl Replica {
+    /// Starts following `consensus`, until shutdown.
+    pub(super) fn spawn_monitor(&self, consensus: ErasedArc<Consensus>) {
+        let (leadership, fatal) = (self.0.leadership.clone(), self.0.fatal.clone());
+        let replica = self.clone();
+        let cancel = self.0.cancel.clone();
+        let compactor = Compactor {
+            log: self.0.log.clone(),
+            snapshot: self.0.snapshot.clone(),
+            bytes: self.0.config.snapshot_bytes,
+            limits: self.0.limits.subscribe(),
+        };
+        // Time alone ends a leadership that no majority confirms.
+        let mut ticker = tokio::time::interval(self.0.config.heartbeat);
+        ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.0.tasks.spawn(async move {
+            let mut metrics = consensus.raft.metrics();
+            let mut unreachable = UnreachableMembers::new();
+            loop {
+                let alive = tokio::select! {
+                    () = cancel.cancelled() => return,
+                    changed = metrics.changed() => changed.is_ok(),
+                    _ = ticker.tick() => {
+                        compactor.compact(&consensus, replica.check_disk_space().is_err()).await;
+                        replica.resume_joint_consensus(&consensus);
+                        true
+                    }
+                };
+                let current = consensus.leadership();
+                leadership.send_if_modified(|previous| {
+                    let changed = *previous != current;
+                    previous.clone_from(&current);
+                    changed
+                });
+                replica.publish_group(&consensus);
+                log_reachability(&mut unreachable, &consensus);
+                let state = metrics.borrow_watched().running_state.clone();
+                let message = match state {
+                    Ok(()) if alive => continue,
+                    Ok(()) | Err(Fatal::Stopped) => STOPPED.to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                // Its end is what shutdown asked for.
+                if !cancel.is_cancelled() {
+                    fatal.send_if_modified(|previous| {
+                        previous.is_none() && previous.replace(message).is_none()
+                    });
+                }
+                return;
+            }
+        });
+    }
+
+    /// Takes up a change of the voters that nobody sees to any more.
+    fn resume_joint_consensus(&self, consensus: &ErasedArc<Consensus>) {
+        if !consensus.is_joint_leader() {
+            return;
+        }
+        let (replica, consensus) = (self.clone(), consensus.clone());
+        let cancel = self.0.cancel.clone();
+        self.0.tasks.spawn(cancel.run_until_cancelled_owned(async move {
+            // Another task is finishing the change already.
+            let Ok(_guard) = replica.0.membership_lock.try_lock() else { return };
+            if let Err(error) = consensus.finish_joint_consensus().await {
+                tracing::debug!(%error, "a change of the managers is not finished yet");
+            }
+        }));
+    }
+
+    /// Tells who is in the group now, if that has changed.
+    fn publish_group(&self, consensus: &Consensus) {
+        let current = consensus.group();
+        self.0.group.send_if_modified(|previous| {
+            let changed = *previous != current;
+            if changed {
+                self.0.removed.record(previous, &current);
+                previous.clone_from(&current);
+            }
+            changed
+        });
+    }
+}
+
+/// Members that do not answer: since when, and whether that was said.
+type UnreachableMembers = BTreeMap<String, (Instant, bool)>;
+
+/// Says once, on the leader, that a member answers no more, and that it does again. One that the
+/// leader has only not heard of yet is given the time of a lease.
+fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus) {
+    if !consensus.leadership().is_leader {
+        return unreachable.clear();
+    }
+    let members = consensus.members();
+    unreachable.retain(|node_id, _| members.iter().any(|m| m.member.node_id == *node_id));
+    for MemberState { member, reachable, .. } in members {
+        if reachable {
+            if let Some((_, true)) = unreachable.remove(&member.node_id) {
+                tracing::info!(
+                    manager = member.node_id,
+                    addr = member.addr,
+                    "a manager answers again"
+                );
+            }
+            continue;
+        }
+        let (since, logged) =
+            unreachable.entry(member.node_id.clone()).or_insert_with(|| (Instant::now(), false));
+        if !*logged && since.elapsed() >= consensus.timer.lease() {
+            *logged = true;
+            tracing::warn!(
+                manager = member.node_id,
+                addr = member.addr,
+                "a manager does not answer"
+            );
+        }
+    }
+}

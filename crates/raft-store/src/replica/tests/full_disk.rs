@@ -1,0 +1,195 @@
+//! Replicas whose disk others have filled.
+
+use std::io::Write as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use super::*;
+use crate::raft::{LogId, SnapshotMeta};
+use crate::tables::state::State;
+
+/// A disk of so many megabytes at a folder, for one test.
+struct SmallDisk(std::path::PathBuf);
+
+impl SmallDisk {
+    /// `None`, and the reason printed, where only root could do it.
+    fn mount(dir: &Path, megabytes: usize) -> Option<Self> {
+        std::fs::create_dir_all(dir).unwrap();
+        let size = std::ffi::CString::new(format!("size={megabytes}m")).unwrap();
+        match mount("small", dir, "tmpfs", MountFlags::empty(), size.as_c_str()) {
+            Ok(()) => Some(Self(dir.to_owned())),
+            Err(error) => {
+                println!("skipped: cannot mount a small disk: {error}");
+                None
+            }
+        }
+    }
+
+    /// Leaves nothing of it.
+    fn fill(&self) {
+        let mut file = std::fs::File::create(self.0.join("others")).unwrap();
+        for size in [1 << 20, 4096] {
+            while file.write_all(&vec![1; size]).is_ok() {}
+        }
+    }
+
+    fn clear(&self) {
+        std::fs::remove_file(self.0.join("others")).unwrap();
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = unmount(&self.0, UnmountFlags::DETACH);
+    }
+}
+
+/// Writes of 50 kB, until one is refused; how many were not.
+async fn write_until_rejected(replica: &Replica, max_writes: u8) -> (u8, Option<StoreError>) {
+    for n in 0..max_writes {
+        if let Err(error) = write_large(replica, &format!("s{n}"), 50_000).await {
+            return (n, Some(error));
+        }
+    }
+    (max_writes, None)
+}
+
+async fn write_large(replica: &Replica, name: &str, size: usize) -> Result<(), StoreError> {
+    let mut object = secret(name);
+    object.spec.as_mut().unwrap().data = vec![7; size];
+    replica.store().transact(1, |tx| tx.create(object.clone())).await
+}
+
+/// Waits until something new is taken in.
+async fn wait_until_writable(replica: &Replica) {
+    wait_until("it goes on", async || {
+        // One that was not confirmed in time may be there all the same.
+        let _ = write_secret(replica, "after").await;
+        has_secret(replica, "after")
+    })
+    .await;
+}
+
+#[test]
+fn delayed_snapshot_does_not_replace_newer_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = SnapshotFile::new(dir.path(), Arc::new(Sealer::new(&[7; 32].into()).unwrap()));
+    let meta_at = |index| {
+        let leader = openraft::vote::leader_id_std::CommittedLeaderId::new(1);
+        SnapshotMeta { last_log_id: Some(LogId::new(leader, index)), ..SnapshotMeta::default() }
+    };
+    for (written, newest) in [(5, 5), (9, 9), (7, 9)] {
+        file.write(&meta_at(written), &State::default()).unwrap();
+        assert_eq!(file.read().unwrap().unwrap().0.last_log_id, meta_at(newest).last_log_id);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_snapshot_write_retries_with_backoff() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = SnapshotFile::new(dir.path(), Arc::new(Sealer::new(&[7; 32].into()).unwrap()));
+    let attempts = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&attempts);
+    let work = move |_: &SnapshotFile| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Err(std::io::ErrorKind::ReadOnlyFilesystem.into())
+    };
+    let result = tokio::time::timeout(Duration::from_secs(600), file.write_with_retry(work)).await;
+    assert!(result.is_err(), "the replica goes on without it");
+    assert!((10..50).contains(&attempts.load(Ordering::Relaxed)), "{attempts:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn preallocation_on_full_disk_leaves_free_space() {
+    let cluster = TestCluster::new();
+    let dir = cluster.dir.path().join("m1");
+    let Some(disk) = SmallDisk::mount(&dir, 64) else { return };
+    let group = cluster.group(1).await;
+    cluster.stop(&group[0]).await;
+    // A copy has none of the room behind the end.
+    let (log, copy) = (dir.join("raft.redb"), dir.join("copy"));
+    std::fs::copy(&log, &copy).unwrap();
+    std::fs::rename(&copy, &log).unwrap();
+    disk.fill();
+    std::fs::File::options()
+        .write(true)
+        .open(dir.join("others"))
+        .and_then(|file| file.set_len(file.metadata()?.len() - (7 << 20)))
+        .unwrap();
+    let reopened = cluster.open(1).await;
+    std::fs::write(dir.join("record"), vec![1; 1 << 20]).unwrap();
+    cluster.stop(&reopened).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_rejects_entries_without_data_loss() {
+    let cluster = TestCluster::new();
+    let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 48) else { return };
+    let group = cluster.group(1).await;
+    disk.fill();
+    assert!(group[0].check_disk_space().unwrap_err().to_string().starts_with("no room: "));
+    for n in 0..20 {
+        write_secret(&group[0], &format!("small{n}")).await.unwrap();
+    }
+    let (written, error) = write_until_rejected(&group[0], 200).await;
+    assert!(
+        written > 5 && matches!(error, Some(StoreError::InsufficientSpace(_))),
+        "{written} {error:?}"
+    );
+    assert!(group[0].fatal().borrow().is_none());
+
+    cluster.stop(&group[0]).await;
+    let reopened = cluster.open(1).await;
+    wait_until("it leads again", async || reopened.leadership().borrow().is_leader).await;
+    assert!(
+        (0..written).all(|n| has_secret(&reopened, &format!("s{n}")))
+            && has_secret(&reopened, "small19")
+    );
+    disk.clear();
+    wait_until_writable(&reopened).await;
+    cluster.stop(&reopened).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn write_on_full_disk_blocks_without_fatal_error() {
+    let cluster = TestCluster::new();
+    let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 24) else { return };
+    let group = cluster.group(1).await;
+    disk.fill();
+    let result = write_large(&group[0], "large", 3_900_000).await;
+    assert!(matches!(result, Err(StoreError::Timeout { .. })), "{result:?}");
+    assert!(group[0].fatal().borrow().is_none());
+    disk.clear();
+    wait_until("it is written", async || has_secret(&group[0], "large")).await;
+    disk.fill();
+    // Another one waits while the replica ends: it was not acknowledged.
+    let result = write_large(&group[0], "larger", 3_900_000).await;
+    assert!(result.is_err());
+    cluster.stop(&group[0]).await;
+    assert!(group[0].fatal().borrow().is_none(), "a manager that ends does not end the node");
+    disk.clear();
+    let reopened = cluster.open(1).await;
+    wait_until_writable(&reopened).await;
+    assert!(has_secret(&reopened, "large"));
+    cluster.stop(&reopened).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_with_full_disk_catches_up_later() {
+    let mut cluster = TestCluster::with_snapshots_every(20);
+    // The first one leads to the end, also on a busy machine.
+    cluster.default_timeouts = true;
+    let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m3"), 48) else { return };
+    let group = cluster.group(3).await;
+    disk.fill();
+    assert_eq!(write_until_rejected(&group[0], 100).await, (100, None));
+    let all_reachable = async || group[0].members().iter().all(|m| m.reachable);
+    wait_until("it answers heartbeats though it takes nothing in", all_reachable).await;
+    assert!(group[2].fatal().borrow().is_none());
+    disk.clear();
+    wait_until("it catches up", async || has_secret(&group[2], "s99")).await;
+    for replica in &group {
+        cluster.stop(replica).await;
+    }
+}

@@ -1,0 +1,85 @@
+//! Placement of groups of like tasks. Tasks that already have their node, as those of global services, are only checked against
+//! it.
+
+use crate::assign::{Assigner, preempt_or};
+use crate::cluster::ClusterView;
+use crate::filter::explanation;
+use crate::group::{Candidate, Decision, Group, Outcome};
+use crate::replace::replace;
+use crate::search::Search;
+
+/// Decides on every task of `groups`, and takes what they need in `cluster`. Tasks whose node is settled and those with a
+/// predecessor come first, then groups in their order. `now_ns` tells which failures are recent enough to avoid a node.
+pub fn schedule(cluster: &mut ClusterView, groups: &[Group<'_>], now_ns: i64) -> Vec<Decision> {
+    let searches: Vec<Search<'_>> =
+        groups.iter().map(|group| Search::new(cluster, group, now_ns)).collect();
+    let mut decisions = Vec::with_capacity(groups.iter().map(|g| g.tasks.len()).sum());
+    for search in &searches {
+        for task in &search.group.tasks {
+            if let Some(predecessor) = task.predecessor {
+                decisions.push(replace(cluster, search, task, predecessor));
+            } else if let Some(node_id) = task.node_id {
+                decisions.push(validate_preassigned(cluster, search, task, node_id));
+            }
+        }
+    }
+    for search in &searches {
+        spread_group(cluster, search, &mut decisions);
+    }
+    decisions
+}
+
+fn validate_preassigned(
+    cluster: &mut ClusterView,
+    search: &Search<'_>,
+    task: &Candidate<'_>,
+    node_id: &str,
+) -> Decision {
+    let requirements = &search.needs;
+    let outcome = match cluster.info_mut(node_id) {
+        None => Outcome::Unschedulable("no suitable node (its node is gone)".to_owned()),
+        Some(info) => match requirements.first_failed(info) {
+            Some(filter) => {
+                preempt_or(cluster, search, task, || explanation(std::iter::once(filter)))
+            }
+            None => {
+                info.reserve(task.task_id, &requirements.demand);
+                Outcome::Node(node_id.to_owned())
+            }
+        },
+    };
+    Decision { task_id: task.task_id.to_owned(), outcome }
+}
+
+fn spread_group(cluster: &mut ClusterView, search: &Search<'_>, decisions: &mut Vec<Decision>) {
+    let is_unassigned = |t: &&Candidate<'_>| t.node_id.is_none() && t.predecessor.is_none();
+    let mut unassigned = search.group.tasks.iter().filter(is_unassigned).peekable();
+    if unassigned.peek().is_none() {
+        return;
+    }
+    let profile = search.profile();
+    let ranking = cluster.rankings.take(&cluster.nodes, &search.needs, &profile);
+    let mut tree = search.tree(cluster, &ranking);
+    let mut unscheduled = Vec::new();
+    for task in unassigned {
+        match tree.assign(&mut Assigner { cluster, search, task_id: task.task_id }) {
+            Some(index) => decisions.push(Decision {
+                task_id: task.task_id.to_owned(),
+                outcome: Outcome::Node(cluster.rankings.ids[index].to_string()),
+            }),
+            None => unscheduled.push(task),
+        }
+    }
+    cluster.rankings.put_back(profile, ranking);
+    if unscheduled.is_empty() {
+        return;
+    }
+    let reason = explanation(cluster.nodes.values().filter_map(|i| search.needs.first_failed(i)));
+    for task in unscheduled {
+        let outcome = preempt_or(cluster, search, task, || reason.clone());
+        decisions.push(Decision { task_id: task.task_id.to_owned(), outcome });
+    }
+}
+
+#[cfg(test)]
+mod tests;

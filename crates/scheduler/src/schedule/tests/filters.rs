@@ -1,0 +1,177 @@
+//! What keeps a task off a node, filter by filter, and what does not.
+
+use swarm_api::{
+    ContainerSpec, EngineDescription, LogDriver, Mount, Node, NodeState, Protocol,
+    ResourceRequirements, Userns,
+};
+
+use super::*;
+
+/// A task that is to be placed: its spec, and what the service publishes.
+#[derive(Default)]
+struct TaskInput {
+    spec: TaskSpec,
+    ports: Vec<PortConfig>,
+}
+
+type Row = (&'static str, fn(&mut Node), fn(&mut TaskInput), &'static str);
+
+const NOT_AVAILABLE: &str = "1 node not available for new tasks";
+const NO_RESOURCES: &str = "insufficient resources on 1 node";
+const UNMET_CONSTRAINT: &str = "scheduling constraints not satisfied on 1 node";
+const BAD_PLATFORM: &str = "unsupported platform on 1 node";
+const NO_PLUGIN: &str = "missing plugin on 1 node";
+const PORT_IN_USE: &str = "host-mode port already in use on 1 node";
+const MAX_REPLICAS: &str = "max replicas per node limit exceed on 1 node";
+const HAS_WRITER: &str = "volume already has its one writer on 1 node";
+const TOO_OLD: &str = "swarmd too old on 1 node";
+const PLACED: &str = "";
+
+const ROWS: [Row; 27] = [
+    ("an idle node", |_| {}, |_| {}, PLACED),
+    ("a paused one", |n| set(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
+    ("a drained one", |n| set(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
+    ("one that is down", |n| state(n, NodeState::NodeDown), |_| {}, NOT_AVAILABLE),
+    ("one not heard of yet", |n| state(n, NodeState::NodeUnknown), |_| {}, NOT_AVAILABLE),
+    ("enough memory", |_| {}, |w| w.spec = reserving(100), PLACED),
+    ("too little memory", |_| {}, |w| w.spec = reserving(101), NO_RESOURCES),
+    ("too few CPUs", |_| {}, |w| reserve(w, Resources { nano_cpus: 3, ..amount() }), NO_RESOURCES),
+    (
+        "too few of a kind",
+        |_| {},
+        |w| reserve(w, Resources { generic: ssd(2), ..amount() }),
+        NO_RESOURCES,
+    ),
+    ("limits, which reserve nothing", |_| {}, limit, PLACED),
+    ("a volume driver that it lacks", |_| {}, |w| volume(w, "nfs", ""), NO_PLUGIN),
+    ("a log driver that it lacks", |_| {}, |w| log(w, "syslog"), NO_PLUGIN),
+    ("a driver that it may have", |n| engine(n).plugins.clear(), |w| log(w, "syslog"), PLACED),
+    ("users that its swarmd would leave out", |_| {}, private, TOO_OLD),
+    ("users that it knows", |n| n.description.as_mut().unwrap().feature_level = 1, private, PLACED),
+    ("a constraint that it meets", |_| {}, |w| constrain(w, "node.id==a"), PLACED),
+    ("one that it does not", |_| {}, |w| constrain(w, "node.id!=a"), UNMET_CONSTRAINT),
+    ("its platform", |_| {}, |w| platform(w, "linux", "aarch64"), PLACED),
+    ("any architecture", |_| {}, |w| platform(w, "linux", ""), PLACED),
+    ("another architecture", |_| {}, |w| platform(w, "linux", "amd64"), BAD_PLATFORM),
+    ("a port that is taken", |_| {}, |w| publish(w, 8080, Protocol::Tcp), PORT_IN_USE),
+    ("the same of another protocol", |_| {}, |w| publish(w, 8080, Protocol::Udp), PLACED),
+    ("any port that is free", |_| {}, |w| publish(w, 0, Protocol::Tcp), PLACED),
+    ("two tasks of the service at most", |_| {}, |w| limit_replicas(w, 2), PLACED),
+    ("one at most", |_| {}, |w| limit_replicas(w, 1), MAX_REPLICAS),
+    ("a volume for all", |_| {}, |w| volume(w, "local", "all"), PLACED),
+    ("a volume for one", |_| {}, |w| volume(w, "", "onewriter"), HAS_WRITER),
+];
+
+#[test]
+fn each_filter_reports_its_message() {
+    for (name, edit_node, edit_input, reason) in ROWS {
+        let mut node = with_memory("a", 100);
+        let description = node.description.as_mut().unwrap();
+        description.platform = Some(Platform { os: "linux".into(), architecture: "arm64".into() });
+        let resources = description.resources.as_mut().unwrap();
+        (resources.nano_cpus, resources.generic) = (2, ssd(1));
+        let plugin = |kind: &str| Plugin { kind: kind.into(), name: "local".into() };
+        engine(&mut node).plugins = vec![plugin("Volume"), plugin("Log")];
+        edit_node(&mut node);
+        let mut cluster = cluster([node]);
+        let mut input = TaskInput::default();
+        publish(&mut input, 8080, Protocol::Tcp);
+        let endpoint = Some(Endpoint { ports: input.ports, ..Endpoint::default() });
+        cluster.put_task(&Task { endpoint, ..task("old", "s1", "a", TaskState::Running) });
+        let mut input = TaskInput::default();
+        edit_input(&mut input);
+        let actual = schedule_tasks(&mut cluster, &input.spec, &input.ports, 1).remove(0);
+        let expected =
+            if reason.is_empty() { "a".to_owned() } else { format!("no suitable node ({reason})") };
+        assert_eq!(actual, expected, "{name}");
+    }
+}
+
+#[test]
+fn stopping_tasks_are_not_counted() {
+    let mut cluster = cluster([node("a"), node("b")]);
+    run_on(&mut cluster, "s1", "b", 1);
+    for id in ["x", "y"] {
+        let mut stopping = task(id, "s1", "a", TaskState::Running);
+        stopping.set_desired_state(TaskState::Shutdown);
+        cluster.put_task(&stopping);
+    }
+    assert_eq!(schedule_tasks(&mut cluster, &TaskSpec::default(), &[], 1), ["a"]);
+}
+
+#[test]
+fn unlabeled_nodes_form_one_branch() {
+    let preferences = vec![PlacementPreference { spread: "node.labels.az".into() }];
+    let spec = with_placement(Placement { preferences, ..Default::default() });
+    let nodes = [labeled("a", "az", "1"), node("b"), node("c")];
+    let actual = schedule_tasks(&mut cluster(nodes), &spec, &[], 4);
+    assert_eq!(count(&actual), BTreeMap::from([("a", 2), ("b", 1), ("c", 1)]));
+}
+
+fn set(node: &mut Node, availability: NodeAvailability) {
+    node.spec.get_or_insert_default().set_availability(availability);
+}
+
+fn state(node: &mut Node, state: NodeState) {
+    node.status.get_or_insert_default().set_state(state);
+}
+
+fn engine(node: &mut Node) -> &mut EngineDescription {
+    node.description.get_or_insert_default().engine.get_or_insert_default()
+}
+
+fn amount() -> Resources {
+    Resources::default()
+}
+
+fn ssd(count: i64) -> Vec<GenericResource> {
+    vec![GenericResource { kind: "ssd".into(), count, names: vec![] }]
+}
+
+fn reserve(input: &mut TaskInput, amount: Resources) {
+    let reservations = Some(amount);
+    input.spec.resources = Some(ResourceRequirements { reservations, ..Default::default() });
+}
+
+fn limit(input: &mut TaskInput) {
+    let limits = Some(Resources { memory_bytes: 1 << 40, nano_cpus: 1 << 40, ..amount() });
+    input.spec.resources = Some(ResourceRequirements { limits, ..Default::default() });
+}
+
+fn volume(input: &mut TaskInput, driver: &str, sharing: &str) {
+    let sharing = Some(sharing).filter(|sharing| !sharing.is_empty());
+    let labels = sharing.map(|sharing| ("swarm.sharing".to_owned(), sharing.to_owned()));
+    let volume_labels = labels.into_iter().collect();
+    let mount = Mount { volume_driver: driver.into(), volume_labels, ..Mount::default() };
+    let container = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
+    input.spec.container = Some(container);
+}
+
+fn private(input: &mut TaskInput) {
+    let userns = Userns::Private.into();
+    input.spec.container = Some(ContainerSpec { userns, ..ContainerSpec::default() });
+}
+
+fn log(input: &mut TaskInput, driver: &str) {
+    input.spec.log_driver = Some(LogDriver { name: driver.into(), ..LogDriver::default() });
+}
+
+fn constrain(input: &mut TaskInput, constraint: &str) {
+    input.spec =
+        with_placement(Placement { constraints: vec![constraint.into()], ..Default::default() });
+}
+
+fn platform(input: &mut TaskInput, os: &str, architecture: &str) {
+    let platforms = vec![Platform { os: os.into(), architecture: architecture.into() }];
+    input.spec = with_placement(Placement { platforms, ..Default::default() });
+}
+
+fn publish(input: &mut TaskInput, published: u32, protocol: Protocol) {
+    let mode = PublishMode::Host.into();
+    let protocol = protocol.into();
+    input.ports = vec![PortConfig { published, protocol, mode, ..PortConfig::default() }];
+}
+
+fn limit_replicas(input: &mut TaskInput, max_replicas: u64) {
+    input.spec = with_placement(Placement { max_replicas, ..Default::default() });
+}

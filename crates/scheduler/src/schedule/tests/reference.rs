@@ -1,0 +1,173 @@
+//! The rule of placement as one would say it, asked of every node for every task: `place` must decide the same.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use swarm_api::{Node, NodeAvailability, PlacementStrategy, PublishMode, Task, TaskState};
+
+use super::*;
+use crate::filter::Requirements;
+use crate::preference::label_path;
+
+/// A service as its group is made: its number, reservation, constraint, spread levels, host port, most per node, tasks.
+type ServiceParams = (usize, i64, Option<bool>, usize, bool, u64, usize);
+
+const THRESHOLDS: [&str; 2] = ["node.labels.zone", "node.labels.rack"];
+
+fn spec(params: &ServiceParams) -> TaskSpec {
+    let (_, memory, ssd, levels, _, max_replicas, _) = *params;
+    let constraint = |ssd| format!("node.labels.disk {} ssd", if ssd { "==" } else { "!=" });
+    let preference = |spread: &&str| PlacementPreference { spread: (*spread).into() };
+    let placement = Placement {
+        constraints: ssd.map(constraint).into_iter().collect(),
+        preferences: THRESHOLDS[..levels].iter().map(preference).collect(),
+        max_replicas,
+        ..Placement::default()
+    };
+    TaskSpec { placement: Some(placement), ..reserving(memory) }
+}
+
+/// Where the next task of the group goes.
+fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<String> {
+    let needs = Requirements::new(
+        crate::Demand::new(group.service_id, group.spec, group.ports),
+        group.spec,
+        &group.network_drivers,
+    );
+    let preferences = &group.spec.placement.as_ref()?.preferences;
+    let path = |id: &str| label_path(&cluster.nodes[id].node, preferences);
+    let mut eligible: Vec<&str> = cluster
+        .nodes
+        .iter()
+        .filter(|(_, info)| needs.first_failed(info).is_none())
+        .map(|(id, _)| &**id)
+        .collect();
+    for depth in 0..preferences.len() {
+        // So far all that are open have one path: the branch goes on with the value that has the fewest tasks.
+        let tasks = |id: &&str| {
+            let branch = &path(id)[..=depth];
+            let inside = cluster.nodes.iter().filter(|(other, _)| path(other).starts_with(branch));
+            inside.map(|(_, info)| info.active_for_service(group.service_id)).sum::<usize>()
+        };
+        let best = eligible.iter().min_by_key(|id| (tasks(id), path(id)[depth]))?;
+        let value = path(best)[depth];
+        eligible.retain(|id| path(id)[depth] == value);
+    }
+    let binpack = cluster.strategy == PlacementStrategy::Binpack && needs.demand.memory_bytes > 0;
+    // The first of equals, in the order of ids.
+    let rank = |id: &&&str| {
+        let info = &cluster.nodes[**id];
+        let failures = info.recent_failures(group.service_id, group.spec_version, now);
+        let fullness = if binpack { info.resources.utilization() } else { 0 };
+        (failures, -fullness, info.active_for_service(group.service_id), info.active())
+    };
+    eligible.iter().min_by_key(rank).map(|id| (*id).to_owned())
+}
+
+fn schedule_naive(
+    cluster: &mut ClusterView,
+    groups: &[Group<'_>],
+    now: i64,
+) -> Vec<Option<String>> {
+    let mut chosen = Vec::new();
+    for group in groups {
+        let demand = Arc::new(crate::Demand::new(group.service_id, group.spec, group.ports));
+        for task in &group.tasks {
+            let node_id = next_node(cluster, group, now);
+            if let Some(info) = node_id.as_ref().and_then(|id| cluster.info_mut(id)) {
+                info.reserve(task.task_id, &demand);
+            }
+            chosen.push(node_id);
+        }
+    }
+    chosen
+}
+
+fn any_node() -> impl Strategy<Value = (Option<u8>, u8, bool, i64, bool)> {
+    let zone = prop::option::weighted(0.9, 0u8..3);
+    (zone, 0u8..2, any::<bool>(), 0i64..40, prop::bool::weighted(0.9))
+}
+
+fn build_node(
+    number: usize,
+    (zone, rack, ssd, memory, active): (Option<u8>, u8, bool, i64, bool),
+) -> Node {
+    let mut node = with_memory(&format!("n{number:02}"), memory);
+    let spec = node.spec.get_or_insert_default();
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    labels.extend(zone.map(|zone| ("zone".to_owned(), zone.to_string())));
+    labels.insert("rack".into(), rack.to_string());
+    labels.insert("disk".into(), if ssd { "ssd" } else { "hdd" }.into());
+    if !active {
+        spec.set_availability(NodeAvailability::Pause);
+    }
+    node
+}
+
+fn any_service() -> impl Strategy<Value = ServiceParams> {
+    let constraint = prop::option::of(any::<bool>());
+    (0usize..3, 0i64..6, constraint, 0usize..3, prop::bool::weighted(0.2), 0u64..4, 0usize..12)
+}
+
+/// Tasks that are there before: of a service, on a node, and whether they failed.
+fn history(cluster: &mut ClusterView, tasks: &[(usize, usize, bool)]) {
+    for (number, (service, node, failed)) in tasks.iter().enumerate() {
+        let state = if *failed { TaskState::Failed } else { TaskState::Running };
+        let (service, node) = (format!("s{service}"), format!("n{node:02}"));
+        let task = task(&format!("old{number}"), &service, &node, state);
+        cluster.put_task(&Task { spec_version: 1, ..task });
+    }
+}
+
+proptest! {
+    #[test]
+    fn matches_reference_implementation(
+        nodes in prop::collection::vec(any_node(), 1..12),
+        old in prop::collection::vec((0usize..3, 0usize..4, any::<bool>()), 0..40),
+        services in prop::collection::vec(any_service(), 1..6),
+        binpack in any::<bool>(),
+    ) {
+        let mut fast = cluster(nodes.into_iter().enumerate().map(|(number, n)| build_node(number, n)));
+        fast.strategy =
+            if binpack { PlacementStrategy::Binpack } else { PlacementStrategy::Spread };
+        history(&mut fast, &old);
+        let mut plain = fast.clone();
+        let mode = PublishMode::Host.into();
+        let port = PortConfig { published: 80, mode, ..PortConfig::default() };
+        let specs: Vec<TaskSpec> = services.iter().map(spec).collect();
+        let named = |at: usize, params: &ServiceParams| {
+            let ids = (0..params.6).map(|task| format!("new{at}-{task}")).collect::<Vec<_>>();
+            (format!("s{}", params.0), ids)
+        };
+        let names: Vec<_> = services.iter().enumerate().map(|(at, params)| named(at, params)).collect();
+        let groups: Vec<Group<'_>> = services.iter().zip(&specs).zip(&names)
+            .map(|((params, spec), (service_id, ids))| Group {
+                service_id,
+                spec_version: 1,
+                spec,
+                ports: if params.4 { std::slice::from_ref(&port) } else { &[] },
+                network_drivers: vec![],
+                tasks: ids
+                    .iter()
+                    .map(|task_id| Candidate { task_id, ..Candidate::default() })
+                    .collect(),
+            })
+            .collect();
+        // In two calls, the first of which leaves rankings to the second.
+        let (first, second) = groups.split_at(groups.len() / 2);
+        let mut actual = schedule(&mut fast, first, SECOND);
+        actual.extend(schedule(&mut fast, second, SECOND));
+        let node = |decision: Decision| match decision.outcome {
+            Outcome::Node(id) => (decision.task_id, Some(id)),
+            _ => (decision.task_id, None),
+        };
+        let mut actual: Vec<_> = actual.into_iter().map(node).collect();
+        let ids = groups.iter().flat_map(|group| &group.tasks).map(|task| task.task_id.to_owned());
+        let mut expected: Vec<_> = ids.zip(schedule_naive(&mut plain, &groups, SECOND)).collect();
+        // Those that nobody takes are told last.
+        actual.sort();
+        expected.sort();
+        prop_assert_eq!(actual, expected);
+        prop_assert_eq!(fast, plain);
+    }
+}

@@ -1,0 +1,130 @@
+//! Containers join networks of the cluster and leave them.
+
+use swarm_engine::{ContainerState, Phase};
+
+use crate::cluster::{AttachError, ClusterAttachment};
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{Endpoint, NetworkMode, Settings};
+
+impl Containers {
+    /// Whether an endpoint is in no network of this node. Such a network is looked for in the cluster.
+    pub(crate) fn is_cluster_endpoint(&self, endpoint: &Endpoint) -> bool {
+        endpoint.cluster.is_some() || self.network(&endpoint.network).is_err()
+    }
+
+    /// Gives the container addresses in its networks of the cluster, where it has none yet.
+    pub(crate) async fn attach_cluster_networks(
+        &self,
+        container: &ContainerState,
+        settings: &mut Settings,
+    ) -> Result<()> {
+        let has_links = !settings.links.is_empty();
+        for endpoint in &mut settings.endpoints {
+            if endpoint.address.is_none() && self.is_cluster_endpoint(endpoint) {
+                validate_endpoint(endpoint, has_links)?;
+                self.attach_endpoint(container, endpoint).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn attach_endpoint(
+        &self,
+        container: &ContainerState,
+        endpoint: &mut Endpoint,
+    ) -> Result<()> {
+        let requested = endpoint.network.clone();
+        let attachment = ClusterAttachment {
+            address: endpoint.static_ipv4,
+            ..to_attachment(container, endpoint)
+        };
+        let dns = self.resolver().await?.clone();
+        let result = self.inner.cluster.attach(attachment, dns).await;
+        let (network, address) = result.map_err(|error| match error {
+            AttachError::NotFound => ContainersError::NetworkNotFound(requested),
+            AttachError::Unavailable(reason) => {
+                ContainersError::ManagerUnavailable { network: requested, reason }
+            }
+            AttachError::Rejected(reason) => {
+                ContainersError::AttachRejected { network: requested, reason }
+            }
+        })?;
+        // It may be made anew under its name.
+        endpoint.network.clone_from(&network.name);
+        (endpoint.cluster, endpoint.address) = (Some(network), Some(address));
+        Ok(())
+    }
+
+    /// Tells the cluster which containers are in its networks.
+    pub(crate) async fn resume_attachments(&self) -> Result<()> {
+        let mut attachments = Vec::new();
+        for container in
+            self.list_standalone().iter().filter(|container| container.phase == Phase::Running)
+        {
+            let settings = Settings::from_container(container);
+            if settings.network == NetworkMode::Private {
+                let attached =
+                    settings.endpoints.iter().filter(|endpoint| endpoint.address.is_some());
+                let attached = attached.filter_map(|endpoint| {
+                    let network = endpoint.cluster.as_ref()?.id.clone();
+                    Some(ClusterAttachment { network, ..to_attachment(container, endpoint) })
+                });
+                attachments.extend(attached);
+            }
+        }
+        let dns = if attachments.is_empty() { None } else { Some(self.resolver().await?.clone()) };
+        self.inner.cluster.resume(attachments, dns);
+        Ok(())
+    }
+
+    /// Takes a running container out of a network of the cluster, which has given its place away. It joins again with its next
+    /// start.
+    pub async fn force_detach(&self, container: &str, network: &str) -> Result<()> {
+        let entry = self.entry(container);
+        let _guard = entry.op_lock.lock().await;
+        let container = self.get_standalone(container)?;
+        let mut settings = Settings::from_container(&container);
+        let is_attached = |endpoint: &&mut Endpoint| {
+            endpoint.address.is_some() && endpoint.cluster.as_ref().is_some_and(|n| n.id == network)
+        };
+        if let Some(endpoint) = settings.endpoints.iter_mut().find(is_attached) {
+            endpoint.address = None;
+            self.apply_endpoints(&container, settings, true).await?;
+        }
+        self.inner.cluster.detach(&container.id, Some(network));
+        Ok(())
+    }
+
+    /// Whether the container reaches more than the networks that it is in.
+    pub(crate) fn has_external_access(&self, settings: &Settings) -> bool {
+        settings.endpoints.iter().any(|endpoint| match &endpoint.cluster {
+            Some(network) => endpoint.address.is_some() && !network.is_internal,
+            None => self.network(&endpoint.network).is_ok_and(|network| !network.is_internal),
+        })
+    }
+}
+
+fn to_attachment(container: &ContainerState, endpoint: &Endpoint) -> ClusterAttachment {
+    ClusterAttachment {
+        container: container.id.clone(),
+        name: container.name.clone(),
+        network: endpoint.network.clone(),
+        aliases: endpoint.aliases.clone(),
+        address: endpoint.address,
+    }
+}
+
+/// Refuses what the cluster decides for all that are in a network.
+fn validate_endpoint(endpoint: &Endpoint, has_links: bool) -> Result<()> {
+    let unsupported = if endpoint.static_ipv6.is_some() {
+        "an IPv6 address of its own: it follows from the other one"
+    } else if has_links || !endpoint.links.is_empty() {
+        "links: give the other container an alias there"
+    } else {
+        return Ok(());
+    };
+    let (network, reason) =
+        (endpoint.network.clone(), format!("no container there has {unsupported}"));
+    Err(ContainersError::AttachRejected { network, reason })
+}

@@ -1,0 +1,127 @@
+//! Containers join networks of this node or of the cluster, and leave them. One that does not run is there after its next start.
+
+use swarm_engine::{ContainerState, Phase};
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{Endpoint, NetworkMode, Settings};
+use crate::start::attachments;
+
+impl Containers {
+    /// Puts a container into a network.
+    pub async fn connect(&self, reference: &str, endpoint: Endpoint) -> Result<()> {
+        let id = self.get_standalone(reference)?.id;
+        let network = self.resolve_network_id(&endpoint.network);
+        let entry = self.entry(&id);
+        let _guard = entry.op_lock.lock().await;
+        let container = self.get_standalone(&id)?;
+        let mut settings = Settings::from_container(&container);
+        if settings.endpoints.iter().any(|other| other.matches_network(&network)) {
+            let (name, network) = (&container.name, self.network_name(&network));
+            let message = format!("endpoint with name {name} already exists in network {network}");
+            return Err(ContainersError::Invalid(message));
+        }
+        match settings.network {
+            NetworkMode::Private => {}
+            NetworkMode::None => settings.network = NetworkMode::Private,
+            NetworkMode::Host | NetworkMode::Container(_) => {
+                let message = "container cannot be disconnected from host network or connected to \
+                            another one while it shares a network";
+                return Err(ContainersError::Invalid(message.to_owned()));
+            }
+        }
+        let mut new = Settings { links: settings.links.clone(), ..Settings::default() };
+        new.endpoints.push(Endpoint { network: network.clone(), ..endpoint });
+        self.validate_addresses(&new)?;
+        if container.phase == Phase::Running {
+            self.attach_cluster_networks(&container, &mut new).await?;
+        }
+        let cluster_network = new.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
+        settings.endpoints.append(&mut new.endpoints);
+        let result = self.apply_endpoints(&container, settings, false).await;
+        if result.is_err() {
+            self.release_address(&network, &container.id);
+            if let Some(network) = cluster_network {
+                self.inner.cluster.detach(&container.id, Some(&network.id));
+            }
+        }
+        result
+    }
+
+    /// The id of a network of this node. Any other name may be that of one of the cluster.
+    fn resolve_network_id(&self, reference: &str) -> String {
+        self.network(reference).map_or_else(|_| reference.to_owned(), |network| network.id)
+    }
+
+    fn network_name(&self, network: &str) -> String {
+        self.network(network).map_or_else(|_| network.to_owned(), |network| network.name)
+    }
+
+    fn release_address(&self, network: &str, container: &str) {
+        if let Some(allocated) = self.inner.addresses.lock().get_mut(network) {
+            allocated.retain(|_, owner| owner != container);
+        }
+    }
+
+    /// Takes a container out of a network.
+    pub async fn disconnect(&self, reference: &str, network: &str) -> Result<()> {
+        let (id, network) = (self.get_standalone(reference)?.id, self.resolve_network_id(network));
+        let entry = self.entry(&id);
+        let _guard = entry.op_lock.lock().await;
+        let container = self.get_standalone(&id)?;
+        let mut settings = Settings::from_container(&container);
+        let Some(index) =
+            settings.endpoints.iter().position(|endpoint| endpoint.matches_network(&network))
+        else {
+            let (id, network) = (&container.id, self.network_name(&network));
+            let message = format!("container {id} is not connected to network {network}");
+            return Err(ContainersError::InvalidState(message));
+        };
+        let removed = settings.endpoints.remove(index);
+        self.apply_endpoints(&container, settings, true).await?;
+        if let Some(network) = removed.cluster {
+            self.inner.cluster.detach(&container.id, Some(&network.id));
+            return Ok(());
+        }
+        self.release_address(&network, &container.id);
+        let removed = Settings {
+            endpoints: vec![Endpoint { network, ..Endpoint::default() }],
+            ..Settings::default()
+        };
+        self.update_dns_records(&removed).await
+    }
+
+    /// Makes the network of a container as its settings say, and keeps them. Its published ports are led anew if the network is
+    /// left that they lead through.
+    pub(crate) async fn apply_endpoints(
+        &self,
+        container: &ContainerState,
+        mut settings: Settings,
+        is_disconnect: bool,
+    ) -> Result<()> {
+        if container.phase == Phase::Running {
+            let net = self.net().await?;
+            for network in self.local_networks(&settings).values() {
+                net.apply(network.table()).await?;
+            }
+            self.assign_addresses(&container.id, &mut settings)?;
+            let sandbox = Self::sandbox(&container.id);
+            if is_disconnect {
+                net.unpublish_ports(&sandbox).await?;
+            }
+            net.create_sandbox(&sandbox, attachments(&settings), Vec::new()).await?;
+            if !self.has_external_access(&settings) {
+                settings.bound_ports.clear();
+            } else if is_disconnect {
+                settings.bound_ports =
+                    net.publish_ports(&sandbox, &settings.bound_ports).await?.host_ports;
+            }
+        }
+        self.inner.engine.set_metadata(&container.id, settings.to_value()).await?;
+        if container.phase == Phase::Running {
+            self.update_dns_records(&settings).await?;
+            self.serve_dns(&container.id, &settings).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! By which names containers find each other: in each network but the default one, by their names, the beginnings of their ids
+//! and their aliases there.
+
+use std::net::Ipv4Addr;
+
+use swarm_dns::protocol::WorkerSpec;
+use swarm_dns::{Scope, Zone, ZoneChange};
+use swarm_engine::ContainerState;
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{Endpoint, Settings};
+use crate::links::link_records;
+use crate::network::Network;
+use crate::start::attachments;
+
+/// Digits of an id that are a name too.
+const SHORT_ID_LEN: usize = 12;
+
+impl Containers {
+    /// Tells the resolver who is in the networks of these settings now, and who is about to be: whoever has an address there.
+    pub(crate) async fn update_dns_records(&self, settings: &Settings) -> Result<()> {
+        // One after the other, so that what is told last is what holds.
+        let _guard = self.inner.dns_lock.lock().await;
+        for network in self.local_networks(settings).values() {
+            let (id, zone) =
+                (network.net_id(), build_zone(network, &self.allocated_endpoints(network)));
+            let result = self.resolver().await?.set_zone(&id, zone).await;
+            result.map_err(ContainersError::Dns)?;
+        }
+        Ok(())
+    }
+
+    /// The containers that have an address in a network, each with its endpoint there.
+    fn allocated_endpoints(&self, network: &Network) -> Vec<(ContainerState, Endpoint)> {
+        let allocated = self.inner.addresses.lock().get(&network.id).cloned().unwrap_or_default();
+        let member = |(address, id): (Ipv4Addr, String)| {
+            let container = self.get_standalone(&id).ok()?;
+            let mut endpoints = Settings::from_container(&container).endpoints.into_iter();
+            // It may have been given the network by its name.
+            let existing = endpoints.find(|e| e.network == network.id || e.network == network.name);
+            let endpoint = Endpoint { address: Some(address), ..existing.unwrap_or_default() };
+            Some((container, endpoint))
+        };
+        allocated.into_iter().filter_map(member).collect()
+    }
+
+    /// Answers for names at 127.0.0.11 in the container's network namespace.
+    pub(crate) async fn serve_dns(&self, id: &str, settings: &Settings) -> Result<()> {
+        self.inner.host_names.refresh().await;
+        let host = self.inner.host_names.current();
+        let scope = Scope {
+            networks: attachments(settings)
+                .into_iter()
+                .map(|attachment| attachment.network_id)
+                .collect(),
+            // The names that only this container has are kept as if it were a stack of its own.
+            stack: id.to_owned(),
+            ndots: host.for_container(&settings.dns).ndots(),
+            upstreams: host.for_host_network(&settings.dns).upstreams(),
+            internal: !self.has_external_access(settings),
+        };
+        let (sandbox, work) = (Self::sandbox(id), WorkerSpec::Resolver(scope));
+        let resolver = self.resolver().await?;
+        let has_sockets = resolver.serve(&sandbox, work.clone()).await;
+        if !has_sockets.map_err(ContainersError::Dns)? {
+            let (udp, tcp) = self.net().await?.resolver_sockets(&sandbox).await?;
+            let sockets = [udp.into(), tcp.into()];
+            let result = resolver.set_sockets(&sandbox, &work, sockets).await;
+            result.map_err(ContainersError::Dns)?;
+        }
+        Ok(())
+    }
+}
+
+/// The names of a network with these members.
+fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone {
+    let mut zone = Zone::new(&network.name);
+    zone.insert_subnet(network.subnet.into());
+    let resolvable = if network.is_default() { &[] } else { members };
+    for (container, endpoint) in resolvable {
+        let addresses = network.addresses(endpoint);
+        let short_id = container.id.get(..SHORT_ID_LEN).unwrap_or_default().to_owned();
+        for name in [container.name.clone(), short_id].iter().chain(&endpoint.aliases) {
+            addresses.iter().for_each(|address| zone.insert(name, *address));
+        }
+        addresses.iter().for_each(|address| zone.insert_reverse(*address, &container.name));
+        let links = link_records(network, container, endpoint, resolvable);
+        zone.apply(ZoneChange {
+            stacks: vec![(container.id.clone(), links)],
+            ..ZoneChange::default()
+        });
+    }
+    zone
+}

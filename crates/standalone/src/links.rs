@@ -1,0 +1,156 @@
+//! Links: containers that another one knows by names of its own. In the default network they are lines of its hosts file and
+//! variables of its environment, in others names that only it can ask for.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use swarm_dns::ZoneChange;
+use swarm_engine::{ContainerState, Phase};
+use tokio::time::{Instant, timeout_at};
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{Endpoint, NetworkMode, PortRange, Protocol, Settings, parse_port};
+use crate::network::Network;
+
+/// Variables of a linked container that say nothing of what it offers.
+const EXCLUDED_ENV: [&str; 2] = ["HOME", "PATH"];
+/// How long a container waits for those that it is linked to, when all of them are started with the daemon.
+const LINK_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A running container by the name that another one has for it.
+pub(crate) struct LinkTarget {
+    pub alias: String,
+    pub address: Ipv4Addr,
+    container: ContainerState,
+    ports: BTreeSet<(u16, Protocol)>,
+}
+
+impl Containers {
+    /// The containers that one in the default network is linked to. All of them must run.
+    pub(crate) async fn link_targets(
+        &self,
+        name: &str,
+        settings: &Settings,
+    ) -> Result<Vec<LinkTarget>> {
+        let mut targets = Vec::new();
+        for (reference, alias) in self.default_network_links(settings) {
+            let container = self.get_standalone(&reference)?;
+            let endpoints = Settings::from_container(&container).endpoints;
+            let Some(address) = endpoints.iter().find_map(|endpoint| endpoint.address) else {
+                let target = &container.name;
+                return Err(ContainersError::InvalidState(format!(
+                    "Cannot link to a non running container: /{target} AS /{name}/{alias}"
+                )));
+            };
+            let ports = self.exposed_ports(&container).await;
+            targets.push(LinkTarget { alias, address, container, ports });
+        }
+        Ok(targets)
+    }
+
+    /// Links that are no names: those of a container in the default network.
+    fn default_network_links(&self, settings: &Settings) -> Vec<(String, String)> {
+        let is_default =
+            |endpoint: &Endpoint| self.network(&endpoint.network).is_ok_and(|n| n.is_default());
+        if settings.network == NetworkMode::Private && settings.endpoints.iter().any(is_default) {
+            settings.links.clone()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// All ports that a container or its image exposes.
+    pub(crate) async fn exposed_ports(
+        &self,
+        container: &ContainerState,
+    ) -> BTreeSet<(u16, Protocol)> {
+        let settings = Settings::from_container(container);
+        let image = self.inner.engine.images().get(&container.image_id).await.ok();
+        let image_ports = image.map(|image| image.config.exposed_ports).unwrap_or_default();
+        let published =
+            settings.ports.iter().map(|PortRange { target, protocol, .. }| (*target, *protocol));
+        let container_ports = settings.exposed.iter().copied().chain(published);
+        image_ports.keys().filter_map(|text| parse_port(text)).chain(container_ports).collect()
+    }
+
+    /// Forgets the link by this name. A run that has it keeps it to its end.
+    pub async fn unlink(&self, reference: &str, alias: &str) -> Result<()> {
+        let container = self.get_standalone(reference)?;
+        if !Settings::from_container(&container).links.iter().any(|(_, name)| name == alias) {
+            let message = format!("container {} has no link {alias}", container.name);
+            return Err(ContainersError::Invalid(message));
+        }
+        let entry = self.entry(&container.id);
+        let _guard = entry.op_lock.lock().await;
+        let remove_link =
+            |settings: &mut Settings| settings.links.retain(|(_, name)| name != alias);
+        self.update_settings(&container.id, remove_link).await.map(drop)
+    }
+
+    /// Waits a moment for the containers that this one is linked to, as they are being started too.
+    pub(crate) async fn wait_for_link_targets(&self, container: &ContainerState) {
+        let mut events = self.inner.engine.events();
+        let deadline = Instant::now() + LINK_WAIT_TIMEOUT;
+        let links = self.default_network_links(&Settings::from_container(container));
+        let is_running = |(target, _): &(String, String)| {
+            self.get_standalone(target).map_or(true, |target| target.phase == Phase::Running)
+        };
+        while !links.iter().all(is_running) {
+            if !matches!(timeout_at(deadline, events.recv()).await, Ok(Ok(_))) {
+                return;
+            }
+        }
+    }
+}
+
+impl LinkTarget {
+    /// Lines of the hosts file.
+    pub fn hosts(&self) -> impl Iterator<Item = (IpAddr, String)> {
+        let names: BTreeSet<String> = [self.alias.clone(), self.container.name.clone()].into();
+        let address = IpAddr::V4(self.address);
+        names.into_iter().map(move |name| (address, name))
+    }
+
+    /// Variables for a container called `name`, as Docker has made them since its first version.
+    pub fn environment(&self, name: &str) -> Vec<String> {
+        let (alias, address) = (&self.alias, self.address);
+        let prefix = alias.to_uppercase().replace('-', "_");
+        let url =
+            |(port, protocol): &(u16, Protocol)| format!("{}://{address}:{port}", protocol.name());
+        let mut env = vec![format!("{prefix}_NAME=/{name}/{alias}")];
+        env.extend(self.ports.first().map(|port| format!("{prefix}_PORT={}", url(port))));
+        for exposed in &self.ports {
+            let (port, protocol) = (exposed.0, exposed.1.name());
+            let key = format!("{prefix}_PORT_{port}_{}", protocol.to_uppercase());
+            env.push(format!("{key}={}", url(exposed)));
+            env.push(format!("{key}_ADDR={address}"));
+            env.push(format!("{key}_PORT={port}"));
+            env.push(format!("{key}_PROTO={protocol}"));
+        }
+        let target_env = self.container.spec().env.iter().filter_map(|entry| entry.split_once('='));
+        let target_env = target_env.filter(|(name, _)| !EXCLUDED_ENV.contains(name));
+        env.extend(target_env.map(|(name, value)| format!("{prefix}_ENV_{name}={value}")));
+        env
+    }
+}
+
+/// The names that only this container has for others in a network.
+pub(crate) fn link_records(
+    network: &Network,
+    container: &ContainerState,
+    endpoint: &Endpoint,
+    members: &[(ContainerState, Endpoint)],
+) -> ZoneChange {
+    let settings = Settings::from_container(container);
+    let links = endpoint.links.iter().chain(&settings.links);
+    let name = |(target, alias): &(String, String)| {
+        let is_target = |(member, _): &&(ContainerState, Endpoint)| {
+            member.name == *target || member.id.starts_with(target.as_str())
+        };
+        let (_, target_endpoint) = members.iter().find(is_target)?;
+        Some((swarm_dns::normalize_name(alias), Some(network.addresses(target_endpoint))))
+    };
+    ZoneChange { names: links.filter_map(name).collect(), ..ZoneChange::default() }
+}

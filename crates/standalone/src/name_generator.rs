@@ -1,0 +1,100 @@
+//! Names for containers that nobody has named: a quality and a person who has found something out, such as
+//! `quiet_faraday`. People tell them apart more easily than ids. Pure.
+
+const ADJECTIVES: &[&str] = &[
+    "agile", "amber", "brisk", "calm", "careful", "cheerful", "clever", "cosy", "curious",
+    "daring", "diligent", "early", "fair", "fearless", "gentle", "glad", "golden", "graceful",
+    "handy", "honest", "humble", "jolly", "keen", "kind", "lively", "lucid", "lucky", "mellow",
+    "merry", "mindful", "neat", "nimble", "patient", "playful", "polite", "prompt", "proud",
+    "quick", "quiet", "rosy", "silent", "silver", "sincere", "sleepy", "smooth", "snug", "spry",
+    "steady", "sunny", "swift", "tender", "thrifty", "tidy", "tranquil", "upbeat", "vivid", "warm",
+    "wise", "witty", "zesty",
+];
+const SCIENTISTS: &[&str] = &[
+    "abel",
+    "agnesi",
+    "ampere",
+    "anning",
+    "avogadro",
+    "babbage",
+    "banneker",
+    "bernoulli",
+    "bohr",
+    "boole",
+    "brahe",
+    "cannon",
+    "carver",
+    "cauchy",
+    "celsius",
+    "chatelet",
+    "church",
+    "curie",
+    "dalton",
+    "darwin",
+    "dirac",
+    "eratosthenes",
+    "erdos",
+    "euler",
+    "faraday",
+    "fermi",
+    "fibonacci",
+    "fourier",
+    "franklin",
+    "galois",
+    "gauss",
+    "germain",
+    "goedel",
+    "hamilton",
+    "herschel",
+    "hilbert",
+    "hopper",
+    "huygens",
+    "hypatia",
+    "johnson",
+    "kepler",
+    "khayyam",
+    "kovalevskaya",
+    "lagrange",
+    "leavitt",
+    "leibniz",
+    "linnaeus",
+    "lovelace",
+    "maxwell",
+    "meitner",
+    "mendel",
+    "newton",
+    "noether",
+    "ohm",
+    "pascal",
+    "planck",
+    "ramanujan",
+    "somerville",
+    "turing",
+    "volta",
+];
+
+/// The name that these random bits stand for. It is counted from the second attempt on, because others have the name itself.
+pub fn generate(random: u64, attempt: u32) -> String {
+    let (adjectives, scientists) = (ADJECTIVES.len() as u64, SCIENTISTS.len() as u64);
+    let adjective = ADJECTIVES[(random % adjectives) as usize];
+    let scientist = SCIENTISTS[(random / adjectives % scientists) as usize];
+    match attempt {
+        0 | 1 => format!("{adjective}_{scientist}"),
+        count => format!("{adjective}_{scientist}_{count}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn generates_unique_names_and_numbers_retries() {
+        let pairs = (ADJECTIVES.len() * SCIENTISTS.len()) as u64;
+        let names: BTreeSet<String> = (0..pairs).map(|random| generate(random, 1)).collect();
+        assert_eq!(names.len() as u64, pairs);
+        assert_eq!((generate(0, 1), generate(0, 2)), ("agile_abel".into(), "agile_abel_2".into()));
+    }
+}

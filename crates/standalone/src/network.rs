@@ -1,0 +1,304 @@
+//! The networks of this node, as `docker network create` makes them. Each has a record in a folder of its own.
+//!
+//! The first one, `bridge`, exists always. Containers do not know each other by name there, as with Docker.
+
+pub mod subnet;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+
+use ipnet::{Ipv4Net, Ipv6Net};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+pub use swarm_overlay_net::Ipv6Subnet;
+use swarm_overlay_net::{NODE_PREFIX, NetworkTable};
+
+use crate::error::{ContainersError, Result};
+use crate::host_config::Endpoint;
+
+/// Name of the network that containers are in without asking for one.
+pub const BRIDGE: &str = "bridge";
+
+/// A network of this node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Network {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    pub name: String,
+    /// Nanoseconds since 1970.
+    pub created_at: u64,
+    pub subnet: Ipv4Net,
+    pub gateway: Ipv4Addr,
+    /// The part of the subnet that addresses are taken from.
+    pub range: Option<Ipv4Net>,
+    /// Addresses that no container gets.
+    pub reserved: Vec<Ipv4Addr>,
+    pub subnet6: Option<Ipv6Net>,
+    /// Whether containers reach nothing outside.
+    pub is_internal: bool,
+    /// Whether the host reaches containers at their own addresses.
+    pub is_reachable: bool,
+    /// What the client of Docker's API asked for, to be shown as it was.
+    pub request: Value,
+}
+
+/// What a new network is to be.
+#[derive(Debug, Clone, Default)]
+pub struct NetworkOptions {
+    pub name: String,
+    pub subnet: Option<Ipv4Net>,
+    pub gateway: Option<Ipv4Addr>,
+    pub range: Option<Ipv4Net>,
+    pub reserved: Vec<Ipv4Addr>,
+    /// Whether it has IPv6 too, be it without a subnet that somebody chose.
+    pub has_ipv6: bool,
+    pub subnet6: Option<Ipv6Net>,
+    pub is_internal: bool,
+    pub request: Value,
+}
+
+impl Network {
+    /// The id by which the data plane knows it.
+    pub fn net_id(&self) -> String {
+        format!("{NODE_PREFIX}{}", self.id)
+    }
+
+    pub fn is_default(&self) -> bool {
+        self.name == BRIDGE
+    }
+
+    /// The first address that nobody has. `None` if there is none.
+    pub fn first_free_address(&self, is_taken: impl Fn(Ipv4Addr) -> bool) -> Option<Ipv4Addr> {
+        let is_free = |address: &Ipv4Addr| {
+            self.is_assignable(*address) && !self.reserved.contains(address) && !is_taken(*address)
+        };
+        self.range.unwrap_or(self.subnet).hosts().find(is_free)
+    }
+
+    fn is_assignable(&self, address: Ipv4Addr) -> bool {
+        address != self.gateway
+            && address != self.subnet.network()
+            && address != self.subnet.broadcast()
+    }
+
+    /// Fails if no container can have this address here.
+    pub fn validate_static_address(&self, address: Ipv4Addr) -> Result<()> {
+        let message = match self.subnet.contains(&address) {
+            false => format!("no configured subnet or ip range contain the IP address {address}"),
+            true if self.is_assignable(address) => return Ok(()),
+            true => "Address already in use".to_owned(),
+        };
+        Err(ContainersError::Invalid(message))
+    }
+
+    /// Its IPv6 subnet, with the gateway of all containers.
+    pub fn ipv6(&self) -> Option<Ipv6Subnet> {
+        let subnet = self.subnet6?;
+        Some(Ipv6Subnet { subnet, gateway: subnet.hosts().next()? })
+    }
+
+    /// The IPv6 address of a running container here: the one that it is always to have, or that which follows from the other.
+    pub fn address6(&self, endpoint: &Endpoint) -> Option<Ipv6Addr> {
+        let derived = self.ipv6()?.derive_address(endpoint.address?);
+        Some(endpoint.static_ipv6.unwrap_or(derived))
+    }
+
+    /// The addresses of a running container here, by which others find it.
+    pub fn addresses(&self, endpoint: &Endpoint) -> Vec<IpAddr> {
+        let ipv6 = self.address6(endpoint).map(IpAddr::V6);
+        endpoint.address.map(IpAddr::V4).into_iter().chain(ipv6).collect()
+    }
+
+    /// The network as the data plane makes it.
+    pub fn table(&self) -> NetworkTable {
+        NetworkTable {
+            id: self.net_id(),
+            name: self.name.clone(),
+            vni: 0,
+            subnet: self.subnet,
+            extra_subnets: Vec::new(),
+            ipv6: self.ipv6(),
+            gateway: self.gateway,
+            node_address: self.gateway,
+            mtu: None,
+            internal: self.is_internal,
+            reachable: self.is_reachable,
+            ingress: false,
+            encrypted: false,
+            peers: Vec::new(),
+            endpoints: Vec::new(),
+            vips: Vec::new(),
+        }
+    }
+}
+
+/// All networks of this node.
+pub(crate) struct NetworkStore {
+    dir: PathBuf,
+    by_id: Mutex<BTreeMap<String, Network>>,
+}
+
+impl NetworkStore {
+    /// Reads the records in `folder`. Blocks on the disk.
+    pub fn open(dir: PathBuf) -> io::Result<Self> {
+        fs::create_dir_all(&dir)?;
+        let mut by_id = BTreeMap::new();
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            let result = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+            match result {
+                Ok(Network { id, .. }) if !path.ends_with(format!("{id}.json")) => {}
+                Ok(network) => drop(by_id.insert(network.id.clone(), network)),
+                Err(error) => {
+                    let path = path.display();
+                    tracing::warn!(%path, %error, "could not read the record of a network");
+                }
+            }
+        }
+        Ok(Self { dir, by_id: Mutex::new(by_id) })
+    }
+
+    pub fn list(&self) -> Vec<Network> {
+        let mut networks: Vec<Network> = self.by_id.lock().values().cloned().collect();
+        networks.sort_by_key(|network| network.created_at);
+        networks
+    }
+
+    /// The network with this name or id, or whose id alone begins so.
+    pub fn find(&self, reference: &str) -> Result<Network> {
+        let by_id = self.by_id.lock();
+        let exact = by_id.get(reference).or_else(|| by_id.values().find(|n| n.name == reference));
+        if let Some(network) = exact {
+            return Ok(network.clone());
+        }
+        let mut candidates = by_id.values().filter(|network| network.id.starts_with(reference));
+        match (candidates.next(), candidates.next()) {
+            (Some(network), None) if !reference.is_empty() => Ok(network.clone()),
+            _ => Err(ContainersError::NetworkNotFound(reference.to_owned())),
+        }
+    }
+
+    /// Makes a network. `routes` lead to what the host reaches, with which its subnet should not overlap.
+    pub async fn create(&self, options: NetworkOptions, routes: &[Ipv4Net]) -> Result<Network> {
+        let existing = self.list();
+        if existing.iter().any(|network| network.name == options.name) {
+            return Err(ContainersError::NetworkExists(options.name));
+        }
+        let taken: Vec<Ipv4Net> = existing.iter().map(|network| network.subnet).collect();
+        let subnet = subnet::choose(options.subnet, &taken, routes)?;
+        let gateway = subnet::gateway(subnet, options.gateway)?;
+        subnet::validate_ranges(subnet, options.range, &options.reserved)?;
+        let network = Network {
+            id: generate_id(&options.name),
+            name: options.name,
+            created_at: now(),
+            subnet,
+            gateway,
+            range: options.range,
+            reserved: options.reserved,
+            subnet6: options
+                .subnet6
+                .or_else(|| options.has_ipv6.then(|| subnet::unique_local(rand::random()))),
+            is_internal: options.is_internal,
+            is_reachable: !options.is_internal && !subnet::overlaps_route(&subnet, routes),
+            request: options.request,
+        };
+        let (path, record) = (self.path(&network.id), network.clone());
+        let write = move || {
+            let text = serde_json::to_vec(&record)?;
+            swarm_disk::write_atomic(&path, 0o600, &text).map(drop)
+        };
+        blocking(write).await.map_err(ContainersError::State)?;
+        self.by_id.lock().insert(network.id.clone(), network.clone());
+        Ok(network)
+    }
+
+    pub async fn remove(&self, id: &str) -> Result<()> {
+        let path = self.path(id);
+        let result = blocking(move || match fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        });
+        result.await.map_err(ContainersError::State)?;
+        self.by_id.lock().remove(id);
+        Ok(())
+    }
+
+    fn path(&self, id: &str) -> PathBuf {
+        self.dir.join(format!("{id}.json"))
+    }
+}
+
+/// A random id. That of the default network follows from its name, because it is known before the network is made.
+fn generate_id(name: &str) -> String {
+    if name == BRIDGE { default_id() } else { hex::encode(rand::random::<[u8; 32]>()) }
+}
+
+/// The id of the default network.
+pub fn default_id() -> String {
+    format!("{:0<64}", hex::encode(BRIDGE))
+}
+
+/// Nanoseconds since 1970.
+fn now() -> u64 {
+    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn networks_persist_and_use_distinct_subnets() {
+        let dir = tempfile::tempdir().unwrap();
+        let networks = NetworkStore::open(dir.path().to_owned()).unwrap();
+        let options =
+            |name: &str| NetworkOptions { name: name.into(), ..NetworkOptions::default() };
+        let first = networks.create(options(BRIDGE), &[]).await.unwrap();
+        let second = networks.create(options("app"), &[]).await.unwrap();
+        assert_ne!(first.subnet, second.subnet);
+        assert!(matches!(
+            networks.create(options("app"), &[]).await,
+            Err(ContainersError::NetworkExists(_))
+        ));
+        let reopened = NetworkStore::open(dir.path().to_owned()).unwrap();
+        assert_eq!(reopened.find("app").unwrap(), second);
+        assert_eq!(reopened.find(&second.id[..12]).unwrap(), second);
+        assert!(reopened.find("").is_err());
+        reopened.remove(&second.id).await.unwrap();
+        assert_eq!(NetworkStore::open(dir.path().to_owned()).unwrap().list(), [first]);
+    }
+
+    #[tokio::test]
+    async fn allocates_first_free_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let networks = NetworkStore::open(dir.path().to_owned()).unwrap();
+        let options = NetworkOptions {
+            name: "small".into(),
+            subnet: Some("192.0.2.0/29".parse().unwrap()),
+            reserved: vec!["192.0.2.2".parse().unwrap()],
+            ..NetworkOptions::default()
+        };
+        let network = networks.create(options, &[]).await.unwrap();
+        let address = |taken: &[u8]| {
+            let address = network.first_free_address(|a| taken.contains(&a.octets()[3]));
+            address.map(|address| address.octets()[3])
+        };
+        assert_eq!(network.gateway.octets()[3], 1);
+        assert_eq!(
+            [address(&[]), address(&[3, 4]), address(&[3, 4, 5, 6])],
+            [Some(3), Some(5), None]
+        );
+    }
+}

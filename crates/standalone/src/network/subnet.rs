@@ -1,0 +1,127 @@
+//! Where a network of this node has its addresses. Pure.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use ipnet::{Ipv4Net, Ipv6Net};
+
+use crate::error::{ContainersError, Result};
+
+/// Shortest prefix of a route that counts: VPNs split the default route in two.
+const MIN_ROUTE_PREFIX_LEN: u8 = 2;
+
+/// Docker's own pools: 172.17.0.0/16 to 172.31.0.0/16, and then parts of 192.168.0.0/16.
+fn pools() -> impl Iterator<Item = Ipv4Net> {
+    let large = (17..=31).map(|second| Ipv4Net::new_assert(Ipv4Addr::new(172, second, 0, 0), 16));
+    let small = (0..=240)
+        .step_by(16)
+        .map(|third| Ipv4Net::new_assert(Ipv4Addr::new(192, 168, third, 0), 20));
+    large.chain(small)
+}
+
+/// The subnet that is asked for, or the first one that is free.
+pub fn choose(
+    requested: Option<Ipv4Net>,
+    taken: &[Ipv4Net],
+    routes: &[Ipv4Net],
+) -> Result<Ipv4Net> {
+    let Some(subnet) = requested.map(|subnet| subnet.trunc()) else {
+        let is_free = |pool: &Ipv4Net| {
+            !taken.iter().any(|other| overlaps(pool, other)) && !overlaps_route(pool, routes)
+        };
+        let message = "all predefined address pools have been fully subnetted: give a subnet";
+        return pools().find(is_free).ok_or_else(|| ContainersError::Invalid(message.to_owned()));
+    };
+    if let Some(other) = taken.iter().find(|other| overlaps(&subnet, other)) {
+        let message = format!(
+            "Pool overlaps with other one on this address space: {subnet} with {other} of another \
+             network"
+        );
+        return Err(ContainersError::Invalid(message));
+    }
+    if subnet.prefix_len() > 30 {
+        let message = format!("subnet {subnet} is too small: want a prefix of at most 30");
+        return Err(ContainersError::Invalid(message));
+    }
+    Ok(subnet)
+}
+
+fn overlaps(a: &Ipv4Net, b: &Ipv4Net) -> bool {
+    a.contains(b) || b.contains(a)
+}
+
+/// Whether the host has a route to something with such addresses.
+pub fn overlaps_route(subnet: &Ipv4Net, routes: &[Ipv4Net]) -> bool {
+    routes.iter().any(|route| route.prefix_len() >= MIN_ROUTE_PREFIX_LEN && overlaps(subnet, route))
+}
+
+/// A subnet of addresses that are unique and mean nothing outside (RFC 4193), of these random bits.
+pub fn unique_local(bits: u64) -> Ipv6Net {
+    let prefix = 0xfd00_0000_0000_0000 | (bits & 0x00ff_ffff_ffff_0000);
+    Ipv6Net::new_assert(Ipv6Addr::from_bits(u128::from(prefix) << 64), 64)
+}
+
+/// The gateway that is asked for, or the subnet's first address.
+pub fn gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
+    let gateway = requested.or_else(|| subnet.hosts().next()).unwrap_or(subnet.network());
+    if !subnet.contains(&gateway) {
+        let message = format!("no matching subnet for gateway {gateway}");
+        return Err(ContainersError::Invalid(message));
+    }
+    if gateway == subnet.network() || gateway == subnet.broadcast() {
+        let message = format!("invalid gateway {gateway}: no host of subnet {subnet} can have it");
+        return Err(ContainersError::Invalid(message));
+    }
+    Ok(gateway)
+}
+
+/// Fails if addresses are to be taken, or to be left out, that the subnet does not have.
+pub fn validate_ranges(
+    subnet: Ipv4Net,
+    range: Option<Ipv4Net>,
+    reserved: &[Ipv4Addr],
+) -> Result<()> {
+    let invalid = |message| Err(ContainersError::Invalid(message));
+    if let Some(range) = range.filter(|range| !subnet.contains(range)) {
+        return invalid(format!("invalid ip-range {range}: it is not in subnet {subnet}"));
+    }
+    match reserved.iter().find(|address| !subnet.contains(*address)) {
+        Some(other) => invalid(format!("no matching subnet for aux-address {other}")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chooses_non_overlapping_subnet() {
+        let nets = |texts: &[&str]| texts.iter().map(|t| t.parse().unwrap()).collect::<Vec<_>>();
+        let chosen = |taken: &[&str], routes: &[&str]| {
+            choose(None, &nets(taken), &nets(routes)).unwrap().to_string()
+        };
+        assert_eq!(chosen(&[], &["0.0.0.0/0", "0.0.0.0/1"]), "172.17.0.0/16");
+        assert_eq!(chosen(&["172.17.0.0/16"], &["172.18.4.0/24"]), "172.19.0.0/16");
+        assert_eq!(chosen(&[], &["172.16.0.0/12"]), "192.168.0.0/20");
+        let requested = Some("172.17.3.9/24".parse().unwrap());
+        assert_eq!(choose(requested, &[], &[]).unwrap().to_string(), "172.17.3.0/24");
+        let overlap = choose(requested, &nets(&["172.17.0.0/16"]), &[]).unwrap_err().to_string();
+        assert!(overlap.starts_with("Pool overlaps"), "{overlap}");
+        let routes = nets(&["172.17.3.0/28"]);
+        let subnet = choose(requested, &[], &routes).unwrap();
+        assert!(overlaps_route(&subnet, &routes), "it was asked for all the same");
+        assert!(choose(Some("192.0.2.0/31".parse().unwrap()), &[], &[]).is_err());
+    }
+
+    #[test]
+    fn gateway_and_ranges_must_be_within_subnet() {
+        let subnet = "192.0.2.0/24".parse().unwrap();
+        assert_eq!(gateway(subnet, None).unwrap().to_string(), "192.0.2.1");
+        for invalid in ["192.0.3.1", "192.0.2.0", "192.0.2.255"] {
+            assert!(gateway(subnet, Some(invalid.parse().unwrap())).is_err(), "{invalid}");
+        }
+        let range = |text: &str| validate_ranges(subnet, Some(text.parse().unwrap()), &[]);
+        assert!(range("192.0.2.128/25").is_ok() && range("192.0.0.0/16").is_err());
+        assert!(validate_ranges(subnet, None, &["192.0.3.1".parse().unwrap()]).is_err());
+    }
+}

@@ -1,0 +1,70 @@
+//! Puts back what other programs, or the kernel, have taken from running containers: their links, and the process that knows
+//! names.
+
+use std::time::Duration;
+
+use swarm_engine::Phase;
+use swarm_overlay_net::{NODE_PREFIX, Repair};
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{NetworkMode, Settings};
+
+/// How often everything is compared with what it should be, as for tasks.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Containers {
+    /// Compares and repairs until it is dropped.
+    pub(crate) async fn repair(&self) {
+        loop {
+            tokio::time::sleep(REPAIR_INTERVAL).await;
+            if let Err(error) = self.repair_pass().await {
+                tracing::warn!(%error, "could not repair networks of containers");
+            }
+        }
+    }
+
+    async fn repair_pass(&self) -> Result<()> {
+        let is_networked = |container: &swarm_engine::ContainerState| {
+            container.phase == Phase::Running
+                && Settings::from_container(container).network == NetworkMode::Private
+        };
+        let running: Vec<_> = self.list_standalone().into_iter().filter(is_networked).collect();
+        if running.is_empty() {
+            return Ok(());
+        }
+        let net = self.net().await?;
+        // With tasks on the node, their agent looks after all networks.
+        if net.sandboxes().await.iter().all(|id| id.starts_with(NODE_PREFIX)) {
+            net.repair_networks().await.into_iter().for_each(log_repair);
+        }
+        for container in &running {
+            net.repair_sandbox(&Self::sandbox(&container.id))
+                .await
+                .into_iter()
+                .for_each(log_repair);
+        }
+        let check = self.resolver().await?.check().await.map_err(ContainersError::Dns)?;
+        if check.restarted {
+            tracing::warn!("the process that knows containers' names had ended: started it again");
+        }
+        let needs_sockets = |id: &str| {
+            let sandbox = Self::sandbox(id);
+            check.without_sockets.iter().any(|(key, _)| key.starts_with(&sandbox))
+        };
+        for container in running.iter().filter(|container| needs_sockets(&container.id)) {
+            self.serve_dns(&container.id, &Settings::from_container(container)).await?;
+        }
+        Ok(())
+    }
+}
+
+fn log_repair(repair: Repair) {
+    let location = repair.resource;
+    match repair.outcome {
+        Ok(changes) => {
+            tracing::warn!(%location, count = changes.len(), "repaired the node's networks")
+        }
+        Err(error) => tracing::warn!(%location, %error, "could not repair the node's networks"),
+    }
+}

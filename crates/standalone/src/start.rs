@@ -1,0 +1,392 @@
+//! Starts a container: it gets addresses, a network namespace, names and ports of the host, and then runs.
+
+use std::collections::HashSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::time::Instant;
+
+use swarm_engine::{
+    ContainerState, NetworkMode as EngineNetwork, Phase, SecretEnv, SecretFile, Sharing,
+    StartOptions,
+};
+use swarm_overlay_net::{Attachment, HostPort, NetError};
+use tokio::sync::oneshot;
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{Endpoint, NetworkMode, PortRange, Settings, StartFailure};
+use crate::links::LinkTarget;
+use crate::network::Network;
+
+/// The address that stands for the host in a container's hosts file.
+const HOST_GATEWAY: &str = "host-gateway";
+/// The exit code of a container that did not start, unless its command was the reason. Docker has the same.
+const START_FAILURE_CODE: i32 = 128;
+
+impl Containers {
+    /// Starts a container on somebody's request.
+    pub async fn start(&self, reference: &str) -> Result<()> {
+        let id = self.get_standalone(reference)?.id;
+        let entry = self.entry(&id);
+        let _guard = entry.op_lock.lock().await;
+        self.cancel_restart(&id);
+        self.start_locked(&id).await
+    }
+
+    /// Does the same with files and variables that are in memory only, and only for this run.
+    pub async fn start_with_secrets(
+        &self,
+        reference: &str,
+        files: Vec<SecretFile>,
+        env: SecretEnv,
+    ) -> Result<()> {
+        let entry = self.entry(&self.get_standalone(reference)?.id);
+        entry.state.lock().files = files;
+        entry.state.lock().secret_env = env;
+        self.start(reference).await
+    }
+
+    /// Like [`Containers::start`]. The caller holds the container's lock, as for all below.
+    pub(crate) async fn start_locked(&self, id: &str) -> Result<()> {
+        let reset = |settings: &mut Settings| {
+            (settings.restart_count, settings.was_stopped) = (0, false);
+        };
+        let result = self.start_container(id, reset).await;
+        if result.is_ok() {
+            self.entry(id).state.lock().restart_delay = None;
+        }
+        let should_remove = |container: ContainerState| {
+            container.phase != Phase::Running && Settings::from_container(&container).auto_remove
+        };
+        if result.is_err() && self.get_standalone(id).is_ok_and(should_remove) {
+            self.discard(id).await;
+        }
+        result
+    }
+
+    /// Starts a container that does not run, after a change of its settings.
+    pub(crate) async fn start_container(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut Settings),
+    ) -> Result<()> {
+        let container = self.get_standalone(id)?;
+        if container.phase == Phase::Running {
+            let message = format!("container {} is already running", container.name);
+            return Err(ContainersError::InvalidState(message));
+        }
+        // It may be started so soon after its end that nothing has followed yet.
+        let mut settings =
+            self.release_network_with(&container, &Settings::from_container(&container)).await;
+        change(&mut settings);
+        settings.failure = None;
+        let result = self.set_up_and_start(&container, &mut settings).await;
+        if let Err(error) = &result {
+            let mut settings = self.release_network_with(&container, &settings).await;
+            let (code, message) =
+                (error.exit_code().unwrap_or(START_FAILURE_CODE), error.to_string());
+            settings.failure = Some(StartFailure { code, message });
+            self.save_settings(id, &settings).await;
+        }
+        result
+    }
+
+    async fn set_up_and_start(
+        &self,
+        container: &ContainerState,
+        settings: &mut Settings,
+    ) -> Result<()> {
+        let id = &container.id;
+        settings.started = true;
+        for endpoint in &mut settings.endpoints {
+            // A network may be made after the containers that name it.
+            if let Ok(network) = self.network(&endpoint.network) {
+                (endpoint.network, endpoint.cluster) = (network.id, None);
+            }
+        }
+        let network = self.reserve_network(container, settings).await?;
+        self.inner.host_names.refresh().await;
+        let pid = match &settings.pid {
+            None => container.spec().pid.clone(),
+            Some(other) => Sharing::Other(self.namespace_path(other, "pid")?),
+        };
+        let links = self.link_targets(&container.name, settings).await?;
+        let secret_env = std::mem::take(&mut self.entry(id).state.lock().secret_env);
+        let mut options = StartOptions {
+            hostname: None,
+            address: settings.endpoints.iter().find_map(|e| e.address).map(IpAddr::V4),
+            hosts: self.hosts_entries(settings, &links).await?,
+            env: links.iter().flat_map(|link| link.environment(&container.name)).collect(),
+            resolv_conf: self.resolv_conf(settings, &network),
+            network,
+            pid,
+            ipc: container.spec().ipc.clone(),
+            files: std::mem::take(&mut self.entry(id).state.lock().files),
+            secret_env,
+            metadata: Some(settings.to_value()),
+        };
+        if let NetworkMode::Container(other) = &settings.network {
+            // With its network, it has the names that belong to it.
+            let other = self.inner.engine.inspect(other)?;
+            options.hostname = Some(other.plan().hostname.clone());
+            options.address = other.spec().address;
+            options.hosts.clone_from(&other.spec().hosts);
+            options.resolv_conf.clone_from(&other.spec().resolv_conf);
+        }
+        let engine = &self.inner.engine;
+        let (ready_tx, ready_rx) = oneshot::channel();
+        let connect = async {
+            let connected = self.create_sandbox(container, settings).await;
+            // The set-up may have failed before.
+            let _ = ready_tx.send(connected.is_ok());
+            connected
+        };
+        let connected = async { ready_rx.await.unwrap_or(false) };
+        let (connected, set_up) = tokio::join!(connect, engine.set_up_with(id, options, connected));
+        connected?;
+        set_up?;
+        // It is known only now which ports it has got.
+        self.save_settings(id, settings).await;
+        engine.start(id).await?;
+        self.entry(id).state.lock().started_at = Some(Instant::now());
+        Ok(())
+    }
+
+    /// Gives the container addresses, and says where its network will be, which [`Containers::connect_new`] makes.
+    async fn reserve_network(
+        &self,
+        container: &ContainerState,
+        settings: &mut Settings,
+    ) -> Result<EngineNetwork> {
+        match &settings.network {
+            NetworkMode::Private => {
+                let net = self.net().await?;
+                for network in self.local_networks(settings).values() {
+                    net.apply(network.table()).await?;
+                }
+                self.assign_addresses(&container.id, settings)?;
+                self.attach_cluster_networks(container, settings).await?;
+            }
+            // A namespace of its own has 127.0.0.1 at least.
+            NetworkMode::None => {}
+            NetworkMode::Host => return Ok(EngineNetwork::Host),
+            NetworkMode::Container(other) => return self.shared_network(other),
+        }
+        let file = self.net().await?.sandbox_path(&Self::sandbox(&container.id));
+        Ok(EngineNetwork::Namespace(file))
+    }
+
+    /// Makes the network of a container that has one of its own, while the container is set up.
+    async fn create_sandbox(
+        &self,
+        container: &ContainerState,
+        settings: &mut Settings,
+    ) -> Result<()> {
+        let (net, sandbox) = match settings.network {
+            NetworkMode::Private | NetworkMode::None => {
+                (self.net().await?, Self::sandbox(&container.id))
+            }
+            NetworkMode::Host | NetworkMode::Container(_) => return Ok(()),
+        };
+        if settings.network == NetworkMode::None {
+            net.create_sandbox(&sandbox, Vec::new(), Vec::new()).await?;
+            return Ok(());
+        }
+        let ports = self.ports_to_publish(container, settings).await;
+        let mut first_free = ports.iter().map(|port| port.published.0).collect::<Vec<_>>();
+        let created = loop {
+            let host_ports = ports.iter().zip(&first_free).map(|(port, published)| HostPort {
+                host_ip: port.host_ip,
+                published: *published,
+                target: port.target,
+                protocol: port.protocol,
+            });
+            let result =
+                net.create_sandbox(&sandbox, attachments(settings), host_ports.collect()).await;
+            let Err(NetError::PortInUse { port, holder, .. }) = &result else { break result? };
+            // The next port of a range may be free.
+            let ranges = ports.iter().zip(&mut first_free);
+            let range = ranges
+                .into_iter()
+                .find(|(range, candidate)| *candidate == port && **candidate < range.published.1);
+            match range {
+                Some((_, candidate)) => *candidate += 1,
+                None => {
+                    return Err(ContainersError::PortInUse { port: *port, holder: holder.clone() });
+                }
+            }
+        };
+        settings.bound_ports = created.host_ports;
+        self.update_dns_records(settings).await?;
+        self.serve_dns(&container.id, settings).await
+    }
+
+    /// Gives the container an address in each of its networks, which it has until it is released.
+    pub(crate) fn assign_addresses(&self, id: &str, settings: &mut Settings) -> Result<()> {
+        self.validate_addresses(settings)?;
+        let networks = self.local_networks(settings);
+        for endpoint in &settings.endpoints {
+            networks
+                .get(&endpoint.network)
+                .map_or(Ok(()), |n| self.validate_static_ipv6(id, n, endpoint))?;
+        }
+        let mut addresses = self.inner.addresses.lock();
+        for endpoint in &mut settings.endpoints {
+            let Some(network) = networks.get(&endpoint.network) else { continue };
+            let allocated = addresses.entry(network.id.clone()).or_default();
+            let is_taken =
+                |address: Ipv4Addr| allocated.get(&address).is_some_and(|owner| owner != id);
+            let current = endpoint
+                .address
+                .filter(|address| allocated.get(address).is_some_and(|owner| owner == id));
+            endpoint.address = match endpoint.static_ipv4.or(current) {
+                Some(fixed) if is_taken(fixed) => {
+                    return Err(ContainersError::Invalid("Address already in use".to_owned()));
+                }
+                Some(fixed) => Some(fixed),
+                None => network.first_free_address(is_taken),
+            };
+            let Some(address) = endpoint.address else {
+                let message = format!("no available IPv4 addresses in network {}", network.name);
+                return Err(ContainersError::Invalid(message));
+            };
+            allocated.insert(address, id.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Fails if the container is always to have an address that it cannot have. A network may be made after it.
+    pub(crate) fn validate_addresses(&self, settings: &Settings) -> Result<()> {
+        for endpoint in &settings.endpoints {
+            if let (Some(fixed), Ok(network)) =
+                (endpoint.static_ipv4, self.network(&endpoint.network))
+            {
+                network.validate_static_address(fixed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the IPv6 address that the container is always to have is not to be had.
+    fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
+        let Some(fixed) = endpoint.static_ipv6 else { return Ok(()) };
+        let invalid = |message: String| Err(ContainersError::Invalid(message));
+        if !network.subnet6.is_some_and(|subnet| subnet.contains(&fixed)) {
+            let name = &network.name;
+            return invalid(format!("{fixed} is in no IPv6 subnet of network {name}"));
+        }
+        let mut peers = self.members(&network.id).into_iter().filter(|(other, _)| other.id != id);
+        match peers.find(|(_, peer)| network.address6(peer) == Some(fixed)) {
+            Some((other, _)) => invalid(format!("address {fixed} is in use by {}", other.name)),
+            None => Ok(()),
+        }
+    }
+
+    /// The ports of the host that are to lead to the container.
+    async fn ports_to_publish(
+        &self,
+        container: &ContainerState,
+        settings: &Settings,
+    ) -> Vec<PortRange> {
+        if !self.has_external_access(settings) {
+            return Vec::new();
+        }
+        let mut ports = settings.ports.clone();
+        if settings.publish_all {
+            let mut mapped: HashSet<_> =
+                ports.iter().map(|p| (p.target, p.protocol.name())).collect();
+            for (target, protocol) in self.exposed_ports(container).await {
+                if mapped.insert((target, protocol.name())) {
+                    ports.push(PortRange { host_ip: None, published: (0, 0), target, protocol });
+                }
+            }
+        }
+        ports
+    }
+
+    /// The network of a container whose namespace another one shares.
+    fn shared_network(&self, reference: &str) -> Result<EngineNetwork> {
+        let other = self.inner.engine.inspect(reference)?;
+        if other.phase != Phase::Running {
+            let message = format!("cannot join network of a non running container: {}", other.name);
+            return Err(ContainersError::InvalidState(message));
+        }
+        match &other.plan().network {
+            EngineNetwork::None => {
+                Ok(EngineNetwork::Namespace(self.namespace_path(reference, "net")?))
+            }
+            network => Ok(network.clone()),
+        }
+    }
+
+    /// The file of a namespace of a running container.
+    fn namespace_path(&self, reference: &str, kind: &str) -> Result<PathBuf> {
+        let other = self.inner.engine.inspect(reference)?;
+        match other.pid.filter(|_| other.phase == Phase::Running) {
+            Some(pid) => Ok(format!("/proc/{pid}/ns/{kind}").into()),
+            None => {
+                let message = format!("container {} is not running", other.name);
+                Err(ContainersError::InvalidState(message))
+            }
+        }
+    }
+
+    /// Lines of the hosts file: those that were asked for, and other containers by names of the container's own.
+    async fn hosts_entries(
+        &self,
+        settings: &Settings,
+        links: &[LinkTarget],
+    ) -> Result<Vec<(IpAddr, String)>> {
+        let mut lines = Vec::new();
+        for (name, address) in &settings.hosts {
+            let address = match address.as_str() {
+                HOST_GATEWAY => self.host_address(settings).await?,
+                text => text.parse().map_err(|_| {
+                    let message = format!("invalid IP address in add-host: \"{text}\"");
+                    ContainersError::Invalid(message)
+                })?,
+            };
+            lines.push((address, name.clone()));
+        }
+        lines.extend(links.iter().flat_map(LinkTarget::hosts));
+        Ok(lines)
+    }
+
+    /// The address at which the container reaches the host.
+    async fn host_address(&self, settings: &Settings) -> Result<IpAddr> {
+        let mut local = self.local_networks(settings).into_values();
+        let local = local.find(|network| !network.is_internal).map(|network| network.net_id());
+        let mut cluster = settings.endpoints.iter().filter_map(|e| e.cluster.as_ref());
+        let cluster = || cluster.find(|network| !network.is_internal).map(|n| n.id.clone());
+        match local.or_else(cluster) {
+            Some(network) => Ok(self.net().await?.host_address(&network).await?.into()),
+            None => Ok(Ipv4Addr::LOCALHOST.into()),
+        }
+    }
+
+    fn resolv_conf(&self, settings: &Settings, network: &EngineNetwork) -> Option<String> {
+        let host = self.inner.host_names.current();
+        match network {
+            EngineNetwork::Namespace(_) if settings.network != NetworkMode::None => {
+                Some(host.for_container(&settings.dns).to_string())
+            }
+            _ if settings.dns == Default::default() => None,
+            _ => Some(host.for_host_network(&settings.dns).to_string()),
+        }
+    }
+}
+
+/// The networks of a container for the data plane.
+pub(crate) fn attachments(settings: &Settings) -> Vec<Attachment> {
+    let attachment = |endpoint: &Endpoint| {
+        let network_id = match &endpoint.cluster {
+            Some(network) => network.id.clone(),
+            None => format!("{}{}", swarm_overlay_net::NODE_PREFIX, endpoint.network),
+        };
+        let fixed6 = endpoint.static_ipv6.map(IpAddr::V6);
+        let extra = endpoint.link_local.iter().copied().chain(fixed6).collect();
+        let (address, mac) = (IpAddr::V4(endpoint.address?), endpoint.mac);
+        Some(Attachment { network_id, address, mac, extra })
+    };
+    settings.endpoints.iter().filter_map(attachment).collect()
+}

@@ -1,0 +1,215 @@
+//! What happens after the end of a container: its network is freed, and it is started again or removed, as it was asked for. It
+//! may have ended while no daemon ran.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use swarm_engine::{ContainerAction, ContainerState, Owner, Phase, RemoveVolumes};
+use swarm_overlay_net::NODE_PREFIX;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{NetworkMode, Settings};
+use crate::restart::next_delay;
+use crate::start::attachments;
+
+/// Pause before a container is started again that could not get an address of the cluster.
+const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+impl Containers {
+    /// Looks after the containers that there are, and from now on after each that ends.
+    pub async fn resume(&self) {
+        // Listens first, so that no end is missed.
+        let mut events = self.inner.engine.events();
+        if let Err(error) = self.remove_stale_sandboxes().await {
+            tracing::warn!(%error, "could not free the networks of containers that have ended");
+        }
+        for container in self.list_standalone() {
+            if let Err(error) = self.resume_container(&container).await {
+                let name = &container.name;
+                tracing::warn!(container = %name, %error, "could not take over a container");
+            }
+        }
+        if let Err(error) = self.resume_attachments().await {
+            tracing::warn!(%error, "could not take over containers in networks of the cluster");
+        }
+        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
+        let task = async move {
+            loop {
+                match events.recv().await {
+                    Ok(event) if matches!(event.action, ContainerAction::Die(_)) => {
+                        containers.spawn_exit_handler(event.id);
+                    }
+                    Ok(_) => {}
+                    Err(RecvError::Lagged(_)) => {
+                        let exited =
+                            containers.list_standalone().into_iter().filter(has_unhandled_exit);
+                        exited.for_each(|container| containers.spawn_exit_handler(container.id));
+                    }
+                    Err(RecvError::Closed) => return,
+                }
+            }
+        };
+        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
+        let task = async move { containers.repair().await };
+        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+    }
+
+    /// Deletes network namespaces whose containers do not run: a daemon that was killed could not do it. Their addresses and
+    /// ports are free for others by now.
+    async fn remove_stale_sandboxes(&self) -> Result<()> {
+        if self.inner.networks.list().is_empty() && !self.inner.cluster.is_member() {
+            return Ok(());
+        }
+        let running = self
+            .list_standalone()
+            .into_iter()
+            .filter(|container| container.phase == Phase::Running);
+        let used: BTreeSet<String> = running.map(|c| Self::sandbox(&c.id)).collect();
+        let net = self.net().await?;
+        for sandbox in net.sandboxes().await {
+            if sandbox.starts_with(NODE_PREFIX) && !used.contains(&sandbox) {
+                net.delete_sandbox(&sandbox).await?;
+                self.resolver().await?.remove_task(&sandbox).await.map_err(ContainersError::Dns)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn resume_container(&self, container: &ContainerState) -> Result<()> {
+        if container.metadata().is_null() {
+            // An earlier daemon was killed while it created the container, whose client was never told of it.
+            self.discard(&container.id).await;
+            return Ok(());
+        }
+        let settings = Settings::from_container(container);
+        if settings.is_build_step {
+            return self.remove(&container.id, true, RemoveVolumes::Anonymous).await;
+        }
+        match container.phase {
+            Phase::Running => {
+                self.entry(&container.id).state.lock().started_at = Some(Instant::now());
+                return self.restore_network(container, &settings).await;
+            }
+            // The last daemon was ended while it started the container.
+            Phase::Created if settings.started => {
+                self.inner.engine.stop(&container.id, None, Some(Duration::ZERO)).await?;
+                self.spawn_exit_handler(container.id.clone());
+            }
+            Phase::Exited(_) if settings.started => self.spawn_exit_handler(container.id.clone()),
+            // Its client has gone before the start.
+            Phase::Created | Phase::Exited(_) if settings.auto_remove => {
+                self.discard(&container.id).await;
+            }
+            Phase::Exited(_) if settings.restart.starts_with_daemon(settings.was_stopped) => {
+                self.schedule_restart(container.id.clone(), Duration::ZERO, false);
+            }
+            Phase::Created | Phase::Exited(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Has the data plane and the resolver know again what the container has.
+    async fn restore_network(&self, container: &ContainerState, settings: &Settings) -> Result<()> {
+        if settings.network != NetworkMode::Private {
+            return Ok(());
+        }
+        for endpoint in settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none()) {
+            if let Some(address) = endpoint.address {
+                let mut addresses = self.inner.addresses.lock();
+                let allocated = addresses.entry(endpoint.network.clone()).or_default();
+                allocated.insert(address, container.id.clone());
+            }
+        }
+        let net = self.net().await?;
+        for network in self.local_networks(settings).values() {
+            net.apply(network.table()).await?;
+        }
+        let sandbox = Self::sandbox(&container.id);
+        net.create_sandbox(&sandbox, attachments(settings), settings.bound_ports.clone()).await?;
+        self.update_dns_records(settings).await?;
+        self.serve_dns(&container.id, settings).await
+    }
+
+    fn spawn_exit_handler(&self, id: String) {
+        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
+        let task = async move { containers.handle_exit(&id).await };
+        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+    }
+
+    /// Does what is to be done after the end of a container, unless it was done already.
+    pub(crate) async fn handle_exit(&self, id: &str) {
+        // A container of a task, or one that is removed already.
+        if self.get_standalone(id).is_err() {
+            return;
+        }
+        let entry = self.entry(id);
+        let _guard = entry.op_lock.lock().await;
+        let Ok(container) = self.get_standalone(id) else { return self.remove_entry(id) };
+        if !has_unhandled_exit(&container) {
+            return;
+        }
+        if self.is_restarting(&container) {
+            self.release(id).await;
+            let uptime = entry
+                .state
+                .lock()
+                .started_at
+                .map_or(Duration::ZERO, |started_at| started_at.elapsed());
+            let delay = next_delay(entry.state.lock().restart_delay, uptime);
+            entry.state.lock().restart_delay = Some(delay);
+            self.schedule_restart(id.to_owned(), delay, true);
+        } else if Settings::from_container(&container).auto_remove {
+            self.discard(id).await;
+        } else {
+            self.release(id).await;
+        }
+    }
+
+    /// Starts a container after a pause, unless somebody else decides otherwise meanwhile. It counts as a restart if the
+    /// container has ended by itself.
+    fn schedule_restart(&self, id: String, delay: Duration, is_restart: bool) {
+        let token = CancellationToken::new();
+        self.entry(&id).state.lock().restart = Some(token.clone());
+        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
+        let task = async move {
+            if token.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
+                return;
+            }
+            if let Ok(container) = containers.get_standalone(&id) {
+                containers.wait_for_link_targets(&container).await;
+            }
+            let entry = containers.entry(&id);
+            let _guard = entry.op_lock.lock().await;
+            if token.is_cancelled() {
+                return;
+            }
+            let result = containers
+                .start_container(&id, |settings| settings.restart_count += u32::from(is_restart))
+                .await;
+            match result {
+                Ok(()) => {}
+                // They may only just be starting, as this host is.
+                Err(error @ ContainersError::ManagerUnavailable { .. }) => {
+                    tracing::info!(container = %id, %error, "a container waits for the managers");
+                    containers.schedule_restart(id, MANAGER_RETRY_DELAY, is_restart);
+                }
+                Err(error) => {
+                    tracing::warn!(container = %id, %error, "could not start a container again");
+                    token.cancel();
+                }
+            }
+        };
+        self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
+    }
+}
+
+/// Whether a container has ended, and what follows was not done yet.
+fn has_unhandled_exit(container: &ContainerState) -> bool {
+    container.owner() == Owner::User
+        && matches!(container.phase, Phase::Exited(_))
+        && Settings::from_container(container).started
+}

@@ -1,0 +1,106 @@
+//! Answers the calls that pages make, as a daemon would.
+#![allow(clippy::expect_used, reason = "an example ends where it fails")]
+
+use std::convert::Infallible;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use hyper::{HeaderMap, Request, Response};
+use prost::Message;
+use swarm_api::*;
+use tonic::Status;
+use tonic::body::Body;
+use tower::Service;
+
+use crate::fake_cluster::FakeCluster;
+
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+
+/// The services of a daemon of `world`.
+pub fn service(
+    world: FakeCluster,
+) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = ResponseFuture>
++ Clone
++ Send
++ 'static {
+    tower::service_fn(move |request: Request<Body>| -> ResponseFuture {
+        let world = world.clone();
+        Box::pin(async move {
+            let path = request.uri().path().trim_start_matches("/swarm.v1.").to_owned();
+            let body = request.into_body().collect().await.map(|body| body.to_bytes());
+            let body = body.unwrap_or_default();
+            Ok(handle(&world, &path, body.get(5..).unwrap_or_default()))
+        })
+    })
+}
+
+fn handle(world: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
+    let state = world.state();
+    match path {
+        "Control/GetCluster" => unary(GetClusterResponse { cluster: Some(state.cluster.clone()) }),
+        "Control/ListNodes" => unary(ListNodesResponse { nodes: state.nodes.clone() }),
+        "Control/ListNetworks" => unary(ListNetworksResponse::default()),
+        "Control/ListTasks" => unary(ListTasksResponse { tasks: state.tasks.clone() }),
+        "Control/ListServices" => unary(ListServicesResponse {
+            services: state.services.clone(),
+            ..ListServicesResponse::default()
+        }),
+        "Control/GetService" => {
+            let reference = decode::<GetServiceRequest>(body).service;
+            let service =
+                state.services.iter().find(|s| s.id == reference || s.spec_name() == reference);
+            match service {
+                Some(service) => {
+                    unary(GetServiceResponse { service: Some(service.clone()), counts: None })
+                }
+                None => Status::not_found(format!("service {reference} not found")).into_http(),
+            }
+        }
+        "Control/UpdateService" => {
+            let request = decode::<UpdateServiceRequest>(body);
+            drop(state);
+            world.update_service(request);
+            unary(UpdateServiceResponse::default())
+        }
+        "Usage/GetUsage" => unary(state.usage(decode::<GetUsageRequest>(body).window.is_some())),
+        "Audit/ListAuditEvents" => {
+            unary(ListAuditEventsResponse { events: state.audit_events(), ..Default::default() })
+        }
+        "Watch/Watch" => streaming(world.watch()),
+        "Logs/SubscribeLogs" => {
+            drop(state);
+            streaming(world.logs())
+        }
+        _ => Status::permission_denied(format!("nobody may call {path} here")).into_http(),
+    }
+}
+
+fn decode<M: Message + Default>(body: &[u8]) -> M {
+    M::decode(body).expect("a message")
+}
+
+/// A message with its head, as gRPC sends it.
+fn encode_frame(message: &impl Message) -> Frame<Bytes> {
+    let payload = message.encode_to_vec();
+    let length = u32::try_from(payload.len()).expect("a short message").to_be_bytes();
+    Frame::data([&[0], &length[..], &payload].concat().into())
+}
+
+fn unary(message: impl Message) -> Response<Body> {
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", hyper::header::HeaderValue::from_static("0"));
+    respond(stream::iter([encode_frame(&message), Frame::trailers(trailers)]))
+}
+
+fn streaming<M: Message>(messages: impl Stream<Item = M> + Send + 'static) -> Response<Body> {
+    respond(messages.map(|message| encode_frame(&message)))
+}
+
+fn respond(frames: impl Stream<Item = Frame<Bytes>> + Send + 'static) -> Response<Body> {
+    let body = Body::new(StreamBody::new(frames.map(Ok::<_, Status>)));
+    let response = Response::builder().header("content-type", "application/grpc");
+    response.body(body).expect("a valid answer")
+}

@@ -1,0 +1,68 @@
+//! Serves the pages of a cluster that does not exist, to look at them: `cargo run -p swarm-web-ui --example demo -- 3 40 8`, with
+//! the numbers of nodes, tasks and services. Every few seconds something happens there, unless the last word is `still`.
+#![allow(clippy::expect_used, reason = "an example ends where it fails")]
+
+mod fake_cluster;
+mod fake_daemon;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_client::Client;
+use swarm_web_ui::{Busy, Connection, Deploy, Deployment, Server, ServerConfig, User};
+use tokio::net::TcpListener;
+
+use fake_cluster::FakeCluster;
+
+const PORT: u16 = 8999;
+const STEP_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Pretends to deploy.
+struct FakeDeployer;
+
+impl Deploy for FakeDeployer {
+    fn deploy(&self, deployment: Deployment) -> swarm_web_ui::DeployFuture {
+        let lines = deployment.file.lines().count();
+        let message = format!("{lines} lines would be deployed as {}", deployment.stack);
+        Box::pin(async { Ok(message) })
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let is_still = args.last().is_some_and(|arg| arg == "still");
+    let numbers = &args[..args.len() - usize::from(is_still)];
+    let number = |index: usize, default: usize| {
+        numbers.get(index).map_or(default, |arg| arg.parse().expect("a number"))
+    };
+    let tasks = number(1, 24);
+    let world = FakeCluster::new(number(0, 3), tasks, number(2, (tasks / 5).max(5)));
+    let daemon = world.clone();
+    let connection =
+        Connection::new(Arc::new(move || Client::in_process(fake_daemon::service(daemon.clone()))));
+    let hosts = vec![format!("127.0.0.1:{PORT}"), format!("localhost:{PORT}")];
+    let site = Server::new(ServerConfig {
+        connection: connection.clone(),
+        hosts,
+        deploy: Some(Arc::new(FakeDeployer)),
+        authenticator: None,
+    });
+    let listener = TcpListener::bind(("127.0.0.1", PORT)).await.expect("a free port");
+    let path = site.login_path(User::new("ann".into(), connection));
+    println!("http://127.0.0.1:{PORT}{path}");
+    if !is_still {
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(STEP_INTERVAL).await;
+                world.step();
+            }
+        });
+    }
+    while let Ok((stream, addr)) = listener.accept().await {
+        let site = site.clone();
+        tokio::spawn(
+            async move { site.serve_connection(stream, Some(addr), Busy::default()).await },
+        );
+    }
+}

@@ -1,0 +1,170 @@
+//! What users change by the page: calls of the control service, as `swarmctl` makes them.
+
+use swarm_api::service_spec::Mode;
+use swarm_api::{
+    GetNodeRequest, GetServiceRequest, Node, NodeAvailability, RemoveServiceRequest,
+    ReplicatedMode, Service, ServiceSpec, UpdateNodeRequest, UpdateServiceRequest,
+};
+use swarm_client::{CallError, Client, call};
+use tonic::{Code, Status};
+
+/// Attempts at a change that others overtake.
+const MAX_ATTEMPTS: u32 = 10;
+
+/// Something that is done with a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceAction {
+    Scale(u64),
+    Restart,
+    /// To the version of this number, or to the one before for 0.
+    Rollback(u64),
+    Remove,
+}
+
+impl ServiceAction {
+    /// The action of this name, with what its form says.
+    pub fn parse(name: &str, value: &str) -> Result<Self, String> {
+        let number = |expected: &str| {
+            let number: Result<u64, _> = value.trim().parse();
+            number.map_err(|_| format!("want {expected}, not \"{value}\""))
+        };
+        match name {
+            "scale" => Ok(Self::Scale(number("a number of tasks")?)),
+            "restart" => Ok(Self::Restart),
+            "rollback" if value.is_empty() => Ok(Self::Rollback(0)),
+            "rollback" => Ok(Self::Rollback(number("a version")?)),
+            "remove" => Ok(Self::Remove),
+            _ => Err(format!("there is no action \"{name}\"")),
+        }
+    }
+
+    /// Does it, and says what was done.
+    pub async fn execute(self, client: &Client, name: &str) -> Result<String, CallError> {
+        match self {
+            Self::Scale(replicas) => {
+                update_spec(client, name, |spec| scale(spec, replicas)).await?;
+                Ok(format!("{name} is scaled to {replicas}"))
+            }
+            Self::Restart => {
+                let restart = |spec: &mut ServiceSpec| {
+                    spec.task.get_or_insert_default().force_update += 1;
+                    Ok(())
+                };
+                update_spec(client, name, restart).await?;
+                Ok(format!("{name} is being restarted"))
+            }
+            Self::Rollback(version) => {
+                update(client, name, |_, request| {
+                    (request.rollback, request.rollback_to) = (version == 0, version);
+                    Ok(())
+                })
+                .await?;
+                Ok(format!("{name} is being rolled back"))
+            }
+            Self::Remove => {
+                call!(client, remove_service, RemoveServiceRequest { service: name.to_owned() })?;
+                Ok(format!("{name} is removed"))
+            }
+        }
+    }
+}
+
+fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<(), Status> {
+    match spec.mode() {
+        Mode::Replicated(_) => {
+            spec.mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
+            Ok(())
+        }
+        _ => Err(Status::invalid_argument("only replicated services can be scaled")),
+    }
+}
+
+async fn update_spec(
+    client: &Client,
+    name: &str,
+    change: impl Fn(&mut ServiceSpec) -> Result<(), Status>,
+) -> Result<(), CallError> {
+    update(client, name, |service, request| {
+        let mut spec = service.spec.unwrap_or_default();
+        change(&mut spec)?;
+        request.spec = Some(spec);
+        Ok(())
+    })
+    .await
+}
+
+/// Changes a service as it is now, again if somebody else has changed it meanwhile.
+async fn update(
+    client: &Client,
+    name: &str,
+    fill: impl Fn(Service, &mut UpdateServiceRequest) -> Result<(), Status>,
+) -> Result<(), CallError> {
+    let mut attempt = 1;
+    loop {
+        let lookup = GetServiceRequest { service: name.to_owned() };
+        let service = call!(client, get_service, lookup)?.service.unwrap_or_default();
+        let mut request = UpdateServiceRequest {
+            service_id: service.id.clone(),
+            version: service.meta.as_ref().and_then(|meta| meta.version),
+            ..UpdateServiceRequest::default()
+        };
+        fill(service, &mut request).map_err(CallError::Rejected)?;
+        match call!(client, update_service, request) {
+            Err(error) if is_conflict(&error) && attempt < MAX_ATTEMPTS => attempt += 1,
+            result => return result.map(drop),
+        }
+    }
+}
+
+/// Sets whether a node takes tasks, and says so.
+pub async fn set_availability(
+    client: &Client,
+    node_id: &str,
+    action: &str,
+) -> Result<String, CallError> {
+    let (availability, outcome) = match action {
+        "active" => (NodeAvailability::Active, "takes tasks again"),
+        "pause" => (NodeAvailability::Pause, "takes no new tasks"),
+        "drain" => (NodeAvailability::Drain, "is being drained"),
+        _ => {
+            let status = Status::invalid_argument(format!("there is no action \"{action}\""));
+            return Err(CallError::Rejected(status));
+        }
+    };
+    let mut attempt = 1;
+    loop {
+        let lookup = GetNodeRequest { node: node_id.to_owned() };
+        let node: Node = call!(client, get_node, lookup)?.node.unwrap_or_default();
+        let mut spec = node.spec.clone().unwrap_or_default();
+        spec.set_availability(availability);
+        let request = UpdateNodeRequest {
+            node_id: node.id.clone(),
+            version: node.meta.as_ref().and_then(|meta| meta.version),
+            spec: Some(spec),
+        };
+        match call!(client, update_node, request) {
+            Err(error) if is_conflict(&error) && attempt < MAX_ATTEMPTS => attempt += 1,
+            result => return result.map(|_| format!("{} {outcome}", node.hostname())),
+        }
+    }
+}
+
+/// Whether the object was changed by somebody else since it was read.
+fn is_conflict(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(status) if status.code() == Code::Aborted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_action_from_form() {
+        assert_eq!(ServiceAction::parse("scale", " 3 "), Ok(ServiceAction::Scale(3)));
+        assert_eq!(ServiceAction::parse("rollback", ""), Ok(ServiceAction::Rollback(0)));
+        assert_eq!(ServiceAction::parse("rollback", "4"), Ok(ServiceAction::Rollback(4)));
+        for (name, value) in [("scale", "-1"), ("scale", ""), ("drop", "")] {
+            assert!(ServiceAction::parse(name, value).is_err(), "{name} {value}");
+        }
+    }
+}

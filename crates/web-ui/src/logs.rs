@@ -1,0 +1,225 @@
+//! Logs that follow, as events for the page's script: lines of all tasks, ordered by time as far as they come together.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, stream};
+use serde::Serialize;
+use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::{
+    LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
+};
+use swarm_client::Client;
+use tokio::time::{Instant, sleep_until};
+use tonic::Streaming;
+
+use crate::live::sse_event;
+
+/// Last lines of each task that are shown first.
+const TAIL_LINES: i64 = 200;
+/// Lines of different nodes that come within this time are put in order.
+const REORDER_WINDOW: Duration = Duration::from_millis(150);
+/// Most lines that wait for that.
+const MAX_PENDING_LINES: usize = 2000;
+/// Most bytes of a line. The rest of a longer one is left out, and marked so.
+const MAX_LINE_BYTES: usize = 16 << 10;
+/// Most bytes of an event's lines, so that a page shows something while a long log comes.
+const MAX_EVENT_BYTES: usize = 256 << 10;
+
+/// A line as the page's script reads it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct LogLine {
+    /// Nanoseconds since 1970, in digits: more than a number of JavaScript holds.
+    at: String,
+    task: String,
+    is_error: bool,
+    text: String,
+}
+
+/// Puts the pieces of long lines together, and lines in order.
+#[derive(Default)]
+struct LineBuffer {
+    partial: HashMap<(String, i32), Vec<u8>>,
+    ready: Vec<(i64, LogLine)>,
+}
+
+impl LineBuffer {
+    fn push(&mut self, message: LogMessage) {
+        let key = (message.context.unwrap_or_default().task_id, message.stream);
+        let mut data = self.partial.remove(&key).unwrap_or_default();
+        let remaining = MAX_LINE_BYTES.saturating_sub(data.len());
+        data.extend(&message.data[..message.data.len().min(remaining)]);
+        if message.data.len() > remaining && !data.ends_with("…".as_bytes()) {
+            data.extend("…".as_bytes());
+        }
+        if message.partial {
+            self.partial.insert(key, data);
+            return;
+        }
+        let timestamp = message.timestamp.as_ref().map_or(0, to_nanos);
+        let line = LogLine {
+            at: timestamp.to_string(),
+            task: key.0,
+            is_error: message.stream == i32::from(LogStream::Stderr),
+            text: String::from_utf8_lossy(&data).into_owned(),
+        };
+        self.ready.push((timestamp, line));
+    }
+
+    /// All lines that have come, the oldest first.
+    fn take(&mut self) -> Vec<LogLine> {
+        let mut ready = std::mem::take(&mut self.ready);
+        ready.sort_by_key(|(timestamp, _)| *timestamp);
+        ready.into_iter().map(|(_, line)| line).collect()
+    }
+}
+
+/// What is sent of the state of a log.
+#[derive(Serialize)]
+struct LogBatch<'a> {
+    #[serde(skip_serializing_if = "<[LogLine]>::is_empty")]
+    lines: &'a [LogLine],
+    /// What could not be read, and why it ended.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    gaps: &'a [String],
+}
+
+struct LogFollower {
+    stream: Streaming<SubscribeLogsMessage>,
+    lines: LineBuffer,
+    gaps: Vec<String>,
+    is_closed: bool,
+    /// Whether nothing can follow.
+    is_complete: bool,
+}
+
+/// Events with the lines of what `selector` names; only those after `after` (nanoseconds since 1970), if that is given.
+pub async fn follow(
+    client: &Client,
+    selector: LogSelector,
+    after: Option<i64>,
+) -> Result<impl Stream<Item = Bytes> + Send + use<>, swarm_client::CallError> {
+    let options = LogOptions {
+        follow: true,
+        tail: if after.is_some() { -1 } else { TAIL_LINES },
+        since: after.map(|after| from_nanos(after.saturating_add(1))),
+        ..LogOptions::default()
+    };
+    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
+    let stream = match client.logs().subscribe_logs(request).await {
+        Ok(stream) => stream.into_inner(),
+        Err(status) => return Err(client.classify_error(status).await),
+    };
+    let (lines, gaps) = (LineBuffer::default(), Vec::new());
+    let follower = LogFollower { stream, lines, gaps, is_closed: false, is_complete: false };
+    Ok(stream::unfold(follower, |mut follower| async move {
+        let events = follower.next().await?;
+        Some((events, follower))
+    }))
+}
+
+impl LogFollower {
+    /// Some events in one piece; `None` after the end.
+    async fn next(&mut self) -> Option<Bytes> {
+        if self.is_closed {
+            return None;
+        }
+        // Until something comes there is nothing to settle.
+        let first = self.stream.message().await;
+        self.handle_message(first);
+        let deadline = Instant::now() + REORDER_WINDOW;
+        while !self.is_closed && self.lines.ready.len() < MAX_PENDING_LINES {
+            tokio::select! {
+                message = self.stream.message() => self.handle_message(message),
+                () = sleep_until(deadline) => break,
+            }
+        }
+        let gaps = std::mem::take(&mut self.gaps);
+        let mut output = encode_events(&self.lines.take(), &gaps);
+        if self.is_complete {
+            output.extend(sse_event("end", None, &()));
+        }
+        Some(output.into())
+    }
+
+    fn handle_message(&mut self, message: Result<Option<SubscribeLogsMessage>, tonic::Status>) {
+        match message {
+            Ok(Some(message)) => {
+                message.messages.into_iter().for_each(|part| self.lines.push(part));
+                self.gaps.extend(message.read_errors);
+            }
+            // There is no more, and never will be.
+            Ok(None) => (self.is_closed, self.is_complete) = (true, true),
+            // The page connects again, and goes on after its last line.
+            Err(_) => self.is_closed = true,
+        }
+    }
+}
+
+fn encode_events(lines: &[LogLine], gaps: &[String]) -> Vec<u8> {
+    let mut output = Vec::new();
+    let (mut start, mut size) = (0, 0);
+    for (index, line) in lines.iter().enumerate() {
+        size += line.text.len();
+        if size >= MAX_EVENT_BYTES || index + 1 == lines.len() {
+            let batch = LogBatch { lines: &lines[start..=index], gaps: &[] };
+            output.extend(sse_event("lines", Some(&line.at), &batch));
+            (start, size) = (index + 1, 0);
+        }
+    }
+    if !gaps.is_empty() {
+        output.extend(sse_event("lines", None, &LogBatch { lines: &[], gaps }));
+    }
+    output
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::LogContext;
+
+    use super::*;
+
+    fn message(task: &str, nanos: i64, data: &str, partial: bool) -> LogMessage {
+        LogMessage {
+            context: Some(LogContext { task_id: task.into(), ..LogContext::default() }),
+            timestamp: Some(from_nanos(nanos)),
+            stream: LogStream::Stdout.into(),
+            data: data.into(),
+            partial,
+        }
+    }
+
+    #[test]
+    fn lines_are_reassembled_and_sorted() {
+        let mut lines = LineBuffer::default();
+        lines.push(message("a", 3, "la", true));
+        lines.push(message("b", 2, "second", false));
+        lines.push(message("a", 3, "st", false));
+        lines.push(message("b", 1, "first", false));
+        let texts: Vec<String> = lines.take().into_iter().map(|line| line.text).collect();
+        assert_eq!(texts, ["first", "second", "last"]);
+        assert!(lines.take().is_empty());
+    }
+
+    #[test]
+    fn overlong_line_is_truncated() {
+        let mut lines = LineBuffer::default();
+        let chunk = "x".repeat(MAX_LINE_BYTES / 2 + 1);
+        for _ in 0..5 {
+            lines.push(message("a", 1, &chunk, true));
+        }
+        lines.push(message("a", 1, "end", false));
+        let [line] = &lines.take()[..] else { panic!("one line") };
+        assert!(line.text.len() <= MAX_LINE_BYTES + 3 && line.text.ends_with("x…"));
+    }
+
+    #[test]
+    fn event_id_is_last_line_timestamp() {
+        let mut lines = LineBuffer::default();
+        lines.push(message("a", 7, "<b>\n", false));
+        let text = String::from_utf8(encode_events(&lines.take(), &[])).unwrap();
+        let data = r#"{"lines":[{"at":"7","task":"a","is_error":false,"text":"<b>\n"}]}"#;
+        assert_eq!(text, format!("event: lines\nid: 7\ndata: {data}\n\n"));
+    }
+}

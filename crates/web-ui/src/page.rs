@@ -1,0 +1,284 @@
+//! Whole pages: what is around their contents, and the parts that the cluster does not change.
+
+use std::time::SystemTime;
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+
+use crate::asset;
+use crate::view::format::fill_times;
+use crate::view::{PageContent, View};
+
+/// Where pages lead to.
+const NAV_LINKS: [(&str, &str); 5] = [
+    ("/", "Map"),
+    ("/services", "Services"),
+    ("/events", "Events"),
+    ("/usage", "Usage"),
+    ("/deploy", "Deploy"),
+];
+
+/// Stands where a compose file is to be written.
+const COMPOSE_PLACEHOLDER: &str = "Choose a file, or write it here:
+
+services:
+  web:
+    image: nginx
+    ports: [\"80:80\"]";
+
+/// What stands on every page.
+#[derive(Debug, Default)]
+pub struct Layout<'a> {
+    pub cluster: &'a str,
+    pub user: &'a str,
+    pub title: &'a str,
+    pub path: &'a str,
+    /// `light` or `dark`, if the user has chosen.
+    pub theme: &'a str,
+    pub scripts: &'a [&'a str],
+    pub styles: &'a [&'a str],
+}
+
+impl Layout<'_> {
+    /// The page around `main`, as of now.
+    pub fn render(&self, main: &Markup) -> String {
+        let theme = Some(self.theme).filter(|theme| ["light", "dark"].contains(theme));
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" data-theme=[theme] {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { (self.title) " · " (self.cluster) }
+                    link rel="icon" href=(asset::path("icon.svg"));
+                    @for style in ["page.css"].iter().chain(self.styles) {
+                        link rel="stylesheet" href=(asset::path(style));
+                    }
+                    @for script in ["page.js"].iter().chain(self.scripts) {
+                        script src=(asset::path(script)) defer {}
+                    }
+                }
+                body {
+                    a.skip href="#main" { "To the contents" }
+                    (self.header())
+                    p #old role="status" hidden {}
+                    main #main { (main) }
+                    div #tip role="tooltip" hidden {}
+                    p #said role="status" hidden {}
+                }
+            }
+        };
+        fill_times(&page.into_string(), SystemTime::now())
+    }
+
+    fn header(&self) -> Markup {
+        let has_prefix =
+            |prefixes: &[&str]| prefixes.iter().any(|prefix| self.path.starts_with(prefix));
+        let is_current = |path: &str| match path {
+            "/" => self.path == "/" || has_prefix(&["/node/"]),
+            "/services" => has_prefix(&["/service", "/task/"]),
+            _ => self.path == path,
+        };
+        html! {
+            header {
+                a.name href="/" title="The cluster" { (self.cluster) }
+                nav aria-label="Pages" {
+                    @for (path, name) in NAV_LINKS {
+                        a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
+                    }
+                }
+                span #fresh hidden { "live" }
+                button #theme type="button" aria-label="Light or dark" { "◐" }
+                span.user { (self.user) }
+                button #logout type="button" { "Log out" }
+            }
+        }
+    }
+}
+
+/// The contents of a page that follows the cluster. `state` is the name of the state that `sheet` is of.
+pub fn live(view: &View, title: &str, state: &str, sheet: &PageContent) -> Markup {
+    let parts = sheet.fragments.iter().map(|part| part.html.as_str()).collect::<String>();
+    html! {
+        div.top {
+            h1 { (title) }
+            @if matches!(view, View::Map | View::Services | View::Events) { (filter()) }
+        }
+        div #live class=(sheet.class) data-page=(view.path()) data-state=(state) {
+            (PreEscaped(parts))
+        }
+        (panels(view))
+    }
+}
+
+fn filter() -> Markup {
+    html! {
+        input #filter type="search" placeholder="Stack or service"
+            aria-label="Show only a stack or service" autocomplete="off" spellcheck="false";
+    }
+}
+
+/// What is on a page besides the parts that change by themselves.
+fn panels(view: &View) -> Markup {
+    match view {
+        View::Map | View::Services => html! {},
+        View::Events => html! {
+            section.panel { h2 { "Who did what" } div data-load="/panel/audit" data-every="2" {} }
+        },
+        View::Service(name) => html! {
+            details #settings {
+                summary { "Settings" }
+                div data-load={ "/panel/settings/" (name) } data-after-change {}
+            }
+            (log_panel(&format!("service={name}")))
+            (usage_panel(&format!("service={name}")))
+            section.panel {
+                h2 { "Versions" }
+                div data-load={ "/panel/versions/" (name) } data-after-change {}
+            }
+        },
+        View::Node(id) => usage_panel(&format!("node={id}")),
+        View::Task(id) => html! {
+            section.panel #terminal data-task=(id) {
+                h2 { "Terminal" }
+                button type="button" data-open { "Open a shell" }
+                p.soft hidden {}
+                div.screen hidden {}
+            }
+            (log_panel(&format!("task={id}")))
+        },
+    }
+}
+
+fn usage_panel(query: &str) -> Markup {
+    html! {
+        section.panel.chart_row {
+            h2 { "Usage" }
+            div data-load={ "/panel/usage?" (query) } data-every="10" {}
+        }
+    }
+}
+
+fn log_panel(query: &str) -> Markup {
+    html! {
+        section.panel.log_panel data-log=(query) {
+            div.bar {
+                h2 { "Log" }
+                input type="search" placeholder="Lines with…"
+                    aria-label="Show only lines with this text" autocomplete="off"
+                    spellcheck="false";
+                label { input type="checkbox" checked; " Follow" }
+            }
+            pre tabindex="0" aria-label="Lines of the log" {}
+        }
+    }
+}
+
+/// The page on which curves are.
+pub fn usage() -> Markup {
+    html! {
+        div.top { h1 { "Usage" } }
+        section.panel.chart_row { div data-load="/panel/usage" data-every="10" {} }
+    }
+}
+
+/// The page on which stacks are deployed. Without `is_offered`, it says what does it.
+pub fn deploy(is_enabled: bool) -> Markup {
+    html! {
+        div.top { h1 { "Deploy a stack" } }
+        @if is_enabled {
+            form #deploy method="post" action="/deploy" {
+                div.file {
+                    label.line {
+                        span { "Name" }
+                        input name="stack" required autocomplete="off" spellcheck="false";
+                    }
+                    label.line {
+                        span { "Compose file" } input type="file" accept=".yml,.yaml";
+                    }
+                    textarea name="file" rows="22" required spellcheck="false"
+                        aria-label="Compose file" placeholder=(COMPOSE_PLACEHOLDER) {}
+                    label {
+                        input type="checkbox" name="prune" value="true";
+                        " Remove services that the file does not have"
+                    }
+                    div.actions {
+                        button type="submit" value="plan" { "Show the plan" }
+                        button type="submit" value="deploy" disabled { "Deploy" }
+                    }
+                }
+                div.plan {
+                    p.soft {
+                        "The plan shows what would change, and where tasks would go. A stack of "
+                        "this name that is there already becomes as the file says."
+                    }
+                    pre #plan tabindex="0" aria-live="polite" aria-label="Plan" hidden {}
+                }
+            }
+        } @else {
+            p { "This page deploys nothing. On your machine, run:" }
+            pre { "swarmctl stack deploy -c compose.yaml NAME" }
+        }
+    }
+}
+
+/// A page for somebody who went to a place that is not there, or may not be.
+pub fn message_page(title: &str, text: &str) -> String {
+    standalone_page(title, &html! { p { (text) } })
+}
+
+/// The page for requests without a session. The TLS server `has_form` to log in with.
+pub fn login(has_form: bool) -> String {
+    if !has_form {
+        let text = "Run swarmctl ui on your machine: it opens this page for you.";
+        return message_page("Log in", text);
+    }
+    let form = html! {
+        p {
+            "Choose the file that " code { "swarmctl client create" } " has made for you. "
+            "Its key stays in your browser."
+        }
+        form #login {
+            input type="file" name="file" required accept=".dockercontext"
+                aria-label="File of the client";
+            button.main type="submit" { "Log in" }
+            p.bad role="status" {}
+        }
+        script src=(asset::path("login.js")) defer {}
+    };
+    standalone_page("Log in", &form)
+}
+
+fn standalone_page(title: &str, content: &Markup) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) }
+                link rel="icon" href=(asset::path("icon.svg"));
+                link rel="stylesheet" href=(asset::path("page.css"));
+            }
+            body.message_page { main { h1 { (title) } (content) } }
+        }
+    };
+    page.into_string()
+}
+
+/// Stores the page key and redirects to the map. An HTTP redirect would not do: browsers omit a `SameSite=Strict` cookie after
+/// a cross-site navigation.
+pub fn welcome(page_key: &str) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                title { "Logged in" }
+                meta http-equiv="refresh" content="0; url=/";
+                script src=(asset::path("login.js")) defer {}
+            }
+            body data-page-key=(page_key) { p { a href="/" { "Go on" } } }
+        }
+    };
+    page.into_string()
+}

@@ -1,0 +1,189 @@
+//! Parts of pages that are asked for by themselves: what the copy of the cluster does not have, or not everybody may see.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use serde::Deserialize;
+use swarm_api::{
+    GetServiceRequest, GetUsageRequest, GetUsageResponse, ListAuditEventsRequest, ServiceSpec,
+    UsageSample, UsageSeries, time,
+};
+use swarm_client::{CallError, Client, call};
+use swarm_docker_types::attachment::Networks;
+use swarm_docker_types::display::without_digest;
+use swarm_docker_types::history::versions as service_versions;
+
+use crate::cache::{ClusterCache, is_unsupported_or_denied};
+use crate::cluster::Cluster;
+use crate::plot::{Chart, Unit};
+use crate::view::format;
+
+/// Deeds that are shown.
+const MAX_AUDIT_EVENTS: usize = 100;
+/// How far back deeds are shown.
+const AUDIT_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
+/// How far back curves go.
+const USAGE_WINDOW: Duration = Duration::from_secs(3 * 60 * 60);
+/// Services with curves of their own, those that use most.
+const MAX_CHARTED_SERVICES: usize = 24;
+
+/// Who did what, the newest first.
+pub async fn audit(client: &Client) -> Result<Markup, CallError> {
+    let since = std::time::SystemTime::now() - AUDIT_WINDOW;
+    let request =
+        ListAuditEventsRequest { since: Some(time::timestamp(since)), ..Default::default() };
+    let mut events = match client.audit().list_audit_events(request).await {
+        Ok(response) => response.into_inner().events,
+        Err(status) if is_unsupported_or_denied(status.code()) => {
+            return Ok(html! { p.soft { "Only admins see who did what." } });
+        }
+        Err(status) => return Err(client.classify_error(status).await),
+    };
+    events.reverse();
+    events.truncate(MAX_AUDIT_EVENTS);
+    Ok(html! {
+        @if events.is_empty() { p.soft { "Nobody has changed anything in the last 24 hours." } }
+        @else {
+            table {
+                thead { tr {
+                    th { "When" } th { "Who" } th { "Did" } th { "To" } th { "Outcome" }
+                } }
+                tbody { @for event in &events {
+                    tr {
+                        td.when { (format::time(event.timestamp.as_ref())) }
+                        td title=(event.source_addr) { (event.user) }
+                        td {
+                            (event.action.replace('_', " "))
+                            @if event.count > 1 { " ×" (event.count) }
+                        }
+                        td { (event.object) @if !event.node.is_empty() { " on " (event.node) } }
+                        td.bad[event.outcome != "done"] { (event.outcome) }
+                    }
+                } }
+            }
+        }
+    })
+}
+
+/// The versions of a service, with a way back to each.
+pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError> {
+    let request = GetServiceRequest { service: name.clone() };
+    let service = call!(client, get_service, request)?.service.unwrap_or_default();
+    let versions = service_versions(&service);
+    Ok(html! {
+        table data-of=(name) {
+            thead { tr {
+                th.num { "Version" } th { "Since" } th { "Image" } th { "Changed" } td {}
+            } }
+            tbody { @for (index, version) in versions.iter().enumerate() {
+                tr {
+                    td.num { (version.number) }
+                    td.when { (format::time(version.since.as_ref())) }
+                    td.image { (image(version.spec)) }
+                    td { (version.changed.join(", ")) }
+                    td { @if index == 0 { span.soft { "present" } } @else {
+                        button type="button" data-ask="rollback" data-value=(version.number) {
+                            "Go back to it…"
+                        }
+                    } }
+                }
+            } }
+        }
+    })
+}
+
+/// The spec of a service, as `service inspect` shows it. It is requested as the user, so the managers redact it for that role.
+pub async fn settings(
+    client: &Client,
+    cache: &ClusterCache,
+    name: String,
+) -> Result<Markup, CallError> {
+    let request = GetServiceRequest { service: name };
+    let service = call!(client, get_service, request)?.service.unwrap_or_default();
+    let networks: Vec<_> = cache.read().networks.values().cloned().collect();
+    let inspect = swarm_docker_types::service::service(&service, &Networks::new(&networks));
+    let spec = serde_json::to_string_pretty(&inspect["Spec"]).unwrap_or_default();
+    Ok(html! { pre tabindex="0" aria-label="Settings" { (spec) } })
+}
+
+fn image(spec: &ServiceSpec) -> String {
+    without_digest(spec.container().map_or("", |container| &container.image))
+}
+
+/// Whose use is asked for. Neither: all nodes and the busiest services.
+#[derive(Debug, Default, Deserialize)]
+pub struct UsageQuery {
+    #[serde(default)]
+    service: String,
+    #[serde(default)]
+    node: String,
+}
+
+/// Curves of what nodes and services use.
+pub async fn usage(
+    client: &Client,
+    cache: &ClusterCache,
+    query: &UsageQuery,
+) -> Result<Markup, CallError> {
+    let request =
+        GetUsageRequest { window: Some(time::to_proto(USAGE_WINDOW)), include_tasks: false };
+    let response = match client.usage().get_usage(request).await {
+        Ok(response) => response.into_inner(),
+        Err(status) if is_unsupported_or_denied(status.code()) => {
+            return Ok(html! { p.soft { "These managers do not tell what is used." } });
+        }
+        Err(status) => return Err(client.classify_error(status).await),
+    };
+    Ok(charts(&cache.read(), response, query))
+}
+
+fn charts(cluster: &Cluster, mut usage: GetUsageResponse, query: &UsageQuery) -> Markup {
+    let service = cluster.service(&query.service).map(|service| service.id.clone());
+    if let Some(id) = &service {
+        usage.services.retain(|series| series.id == *id);
+        return html! { @for series in &usage.services { (chart_row(cluster, "", series, false)) } };
+    }
+    if !query.node.is_empty() {
+        usage.nodes.retain(|series| series.id == query.node);
+        return html! { @for series in &usage.nodes { (chart_row(cluster, "", series, true)) } };
+    }
+    let order: Vec<&str> =
+        cluster.sorted_nodes().into_iter().map(|node| node.id.as_str()).collect();
+    let position = |id: &str| order.iter().position(|node_id| *node_id == id);
+    usage.nodes.retain(|series| position(&series.id).is_some());
+    usage.nodes.sort_by_key(|series| position(&series.id));
+    let cpu_usage =
+        |series: &UsageSeries| series.samples.last().map_or(0, |sample| sample.nano_cpus);
+    usage.services.retain(|series| cluster.services.contains_key(&series.id));
+    usage.services.sort_by_key(|series| std::cmp::Reverse(cpu_usage(series)));
+    usage.services.truncate(MAX_CHARTED_SERVICES);
+    let name = |id: &str| cluster.services.get(id).map_or("", |service| service.spec_name());
+    html! {
+        h2 { "Nodes" }
+        @for series in &usage.nodes { (chart_row(cluster, cluster.hostname(&series.id), series, true)) }
+        @if !usage.services.is_empty() { h2 { "Services" } }
+        @for series in &usage.services { (chart_row(cluster, name(&series.id), series, false)) }
+    }
+}
+
+/// A row of small curves of the same time.
+fn chart_row(cluster: &Cluster, name: &str, series: &UsageSeries, is_node: bool) -> Markup {
+    let node = cluster.nodes.get(&series.id).filter(|_| is_node);
+    let capacity = node.and_then(|node| node.description.as_ref()?.resources.clone());
+    let capacity = capacity.unwrap_or_default();
+    let (cpus, memory) = (capacity.nano_cpus.unsigned_abs(), capacity.memory_bytes.unsigned_abs());
+    let disk = series.samples.last().map_or(0, |sample| sample.disk_total);
+    let chart = |title, unit, max: u64, value: fn(&UsageSample) -> u64| {
+        Chart { title, unit, max, value }.render(&series.samples)
+    };
+    html! {
+        div.chart_row.named[!name.is_empty()] {
+            @if !name.is_empty() { h3 { (name) } }
+            (chart("CPU", Unit::Cpus, cpus, |sample| sample.nano_cpus))
+            (chart("Memory", Unit::Bytes, memory, |sample| sample.memory_bytes))
+            (chart("Received", Unit::Rate, 0, |sample| sample.rx_rate))
+            (chart("Sent", Unit::Rate, 0, |sample| sample.tx_rate))
+            @if is_node { (chart("Disk", Unit::Bytes, disk, |sample| sample.disk_bytes)) }
+        }
+    }
+}

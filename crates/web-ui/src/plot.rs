@@ -1,0 +1,114 @@
+//! Curves over time as SVG. Pure.
+
+use maud::{Markup, html};
+use swarm_api::UsageSample;
+use swarm_api::time::to_nanos;
+
+use crate::view::format::{size, time};
+
+/// Size of the drawing, in its own units.
+const WIDTH: f64 = 240.0;
+const HEIGHT: f64 = 48.0;
+/// Points of a curve: more than this many cannot be told apart.
+const MAX_POINTS: usize = 120;
+/// Without samples for so long the curve has a gap.
+const GAP_THRESHOLD: i64 = 90 * 1_000_000_000;
+const NANOS_PER_CPU: f64 = 1e9;
+
+/// What values are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    /// Billionths of a CPU.
+    Cpus,
+    Bytes,
+    /// Bytes a second.
+    Rate,
+}
+
+impl Unit {
+    fn format(self, value: u64) -> String {
+        match self {
+            Self::Cpus => format!("{:.2}", value as f64 / NANOS_PER_CPU),
+            Self::Bytes => size(value),
+            Self::Rate => format!("{}/s", size(value)),
+        }
+    }
+}
+
+/// A curve of one value.
+#[derive(Debug)]
+pub struct Chart {
+    pub title: &'static str,
+    pub unit: Unit,
+    /// What there is of it; 0: the curve's own peak is its top.
+    pub max: u64,
+    pub value: fn(&UsageSample) -> u64,
+}
+
+impl Chart {
+    /// Draws it, with its newest value and its top in words.
+    pub fn render(&self, samples: &[UsageSample]) -> Markup {
+        let points: Vec<(i64, u64)> = samples
+            .iter()
+            .filter_map(|sample| Some((to_nanos(sample.timestamp.as_ref()?), (self.value)(sample))))
+            .collect();
+        let peak = points.iter().map(|(_, value)| *value).max().unwrap_or(0);
+        let newest = points.last().map_or(0, |(_, value)| *value);
+        let top = if self.max > 0 { self.max } else { peak };
+        let scale = if self.max > 0 {
+            format!("of {}", self.unit.format(top))
+        } else {
+            format!("peak {}", self.unit.format(peak))
+        };
+        let label = format!("{}: {} {scale}", self.title, self.unit.format(newest));
+        html! {
+            figure {
+                figcaption { (self.title) " " b { (self.unit.format(newest)) } " " small { (scale) } }
+                svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
+                    aria-label=(label) { path d=(path(&points, top)) {} }
+                small { (time(samples.first().and_then(|sample| sample.timestamp.as_ref()))) " ago" }
+            }
+        }
+    }
+}
+
+/// The points as lines from left to right, with the highest value of each stretch, so that peaks stay.
+fn path(points: &[(i64, u64)], top: u64) -> String {
+    let (Some((first, _)), Some((last, _))) = (points.first(), points.last()) else {
+        return String::new();
+    };
+    let span = (last - first).max(1) as f64;
+    let (mut path, mut previous): (String, Option<i64>) = (String::new(), None);
+    for bucket in points.chunks(points.len().div_ceil(MAX_POINTS)) {
+        let Some((timestamp, _)) = bucket.last() else { continue };
+        let value = bucket.iter().map(|(_, value)| *value).max().unwrap_or(0);
+        let x = (timestamp - first) as f64 / span * WIDTH;
+        let y = HEIGHT - (value as f64 / top.max(1) as f64).min(1.0) * (HEIGHT - 2.0) - 1.0;
+        let is_new_segment = previous.is_none_or(|previous| bucket[0].0 - previous > GAP_THRESHOLD);
+        path += &format!("{}{x:.1} {y:.1}", if is_new_segment { 'M' } else { 'L' });
+        previous = Some(*timestamp);
+    }
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: i64 = 1_000_000_000;
+
+    #[test]
+    fn path_has_gaps_for_missing_samples() {
+        let points = [(0, 0), (10 * SECOND, 50), (200 * SECOND, 100)];
+        assert_eq!(path(&points, 100), "M0.0 47.0L12.0 24.0M240.0 1.0");
+        assert_eq!(path(&[], 100), "");
+    }
+
+    #[test]
+    fn downsampling_preserves_short_peaks() {
+        let mut points: Vec<(i64, u64)> = (0..10_000).map(|n| (n * SECOND, 0)).collect();
+        points[5000].1 = 7;
+        let path = path(&points, 7);
+        assert!(path.contains(" 1.0") && path.len() < MAX_POINTS * 16, "{path}");
+    }
+}

@@ -1,0 +1,397 @@
+//! The server: who is let in, and what each address answers.
+
+mod auth;
+mod budget;
+pub mod challenge;
+pub mod deploy;
+mod error;
+mod login;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, SystemTime};
+
+use axum::body::Body;
+use axum::extract::{Extension, Form, Path, Query, Request, State, WebSocketUpgrade};
+use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Router, middleware};
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use serde::Deserialize;
+use swarm_api::LogSelector;
+use swarm_api::id::random_id;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use self::challenge::{Authenticator, Challenges};
+use self::deploy::{Deploy, Deployment};
+use self::error::HttpError;
+use crate::action::{ServiceAction, set_availability};
+use crate::asset::ASSETS;
+use crate::cache::ClusterCache;
+use crate::connection::Connection;
+use crate::live::LiveViews;
+use crate::page::{self, Layout};
+use crate::session::{MAX_PERMITS, Permits, Sessions, User};
+use crate::terminal::{self, ContainerRef};
+use crate::view::View;
+use crate::view::format::fill_times;
+use crate::{logs, panel};
+
+/// A browser that sends no request for so long opens another connection when it has one.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Largest request head. Browsers also send the cookies of other servers on the same host.
+const MAX_HEADER_BYTES: usize = 32 << 10;
+
+/// Where a browser is.
+#[derive(Debug, Clone, Copy)]
+struct RemoteAddr(Option<SocketAddr>);
+
+/// Whether somebody who is logged in is being answered on a connection. Any other may have to make room.
+#[derive(Debug, Clone, Default)]
+pub struct Busy(pub Arc<AtomicBool>);
+
+/// What a server is made of.
+pub struct ServerConfig {
+    /// By which the copy of the cluster is kept that all users see. Whoever may use the cluster may see it.
+    pub connection: Connection,
+    /// HOST:PORT by which browsers ask: somebody else may have given his own name to this address. With a `door`, the names
+    /// of the certificate apply instead.
+    pub hosts: Vec<String>,
+    /// Deploys stacks, if that is offered.
+    pub deploy: Option<Arc<dyn Deploy>>,
+    /// Lets clients of the cluster in, where the pages are served over TLS.
+    pub authenticator: Option<Arc<dyn Authenticator>>,
+}
+
+/// A server of pages. Clones are the same one.
+#[derive(Clone)]
+pub struct Server(Arc<Inner>);
+
+struct Inner {
+    live: LiveViews,
+    sessions: Sessions,
+    challenges: Challenges,
+    permits: Permits,
+    /// Counted apart, because a connection that has become a terminal is the server's no longer.
+    terminals: Permits,
+    hosts: Vec<String>,
+    deploy: Option<Arc<dyn Deploy>>,
+    authenticator: Option<Arc<dyn Authenticator>>,
+    /// Name of the cookie: browsers do not tell the servers of one host apart.
+    cookie_name: String,
+}
+
+impl Server {
+    /// Nothing is asked of the cluster before somebody looks.
+    pub fn new(config: ServerConfig) -> Self {
+        let live = LiveViews::start(ClusterCache::start(config.connection));
+        let cookie_name = format!("swarm-{}", &random_id()[..8]);
+        let ServerConfig { hosts, deploy, authenticator, .. } = config;
+        let (sessions, permits, terminals) = Default::default();
+        let challenges = Challenges::new();
+        Self(Arc::new(Inner {
+            live,
+            sessions,
+            challenges,
+            permits,
+            terminals,
+            hosts,
+            deploy,
+            authenticator,
+            cookie_name,
+        }))
+    }
+
+    /// The path that lets `user` in, once and soon.
+    pub fn login_path(&self, user: User) -> String {
+        format!("/login?key={}", self.0.sessions.issue_token(user))
+    }
+
+    /// Answers a browser on its connection, which comes `from` there, until it ends.
+    pub async fn serve_connection<S>(&self, stream: S, remote_addr: Option<SocketAddr>, busy: Busy)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let router = self.router().layer(Extension(RemoteAddr(remote_addr))).layer(Extension(busy));
+        let serving = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(MAX_HEADER_BYTES)
+            .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
+            .with_upgrades();
+        if let Err(error) = serving.await {
+            tracing::debug!(%error, "the connection of a browser has ended");
+        }
+    }
+
+    fn router(&self) -> Router {
+        Router::new()
+            .route("/", get(view))
+            .route("/services", get(view))
+            .route("/events", get(view))
+            .route("/service/{name}", get(view))
+            .route("/node/{id}", get(view))
+            .route("/task/{id}", get(view))
+            .route("/usage", get(usage))
+            .route("/deploy", get(deploy_page).post(deploy_stack))
+            .route("/live", get(live))
+            .route("/log", get(log))
+            .route("/terminal/{task}", get(open_terminal))
+            .route("/service/{name}/{action}", post(change_service))
+            .route("/node/{id}/{action}", post(change_node))
+            .route("/panel/audit", get(panel_audit))
+            .route("/panel/usage", get(panel_usage))
+            .route("/panel/versions/{name}", get(panel_versions))
+            .route("/panel/settings/{name}", get(panel_settings))
+            .route("/login", get(login::with_token).post(login::with_signature))
+            .route("/login/challenge", get(login::challenge))
+            .route("/logout", post(login::log_out))
+            .route("/assets/{name}", get(asset))
+            .fallback(not_found)
+            .layer(middleware::from_fn(budget::enforce))
+            .layer(middleware::from_fn_with_state(self.clone(), auth::require_auth))
+            .with_state(self.clone())
+    }
+
+    fn render_page(
+        &self,
+        layout: Layout<'_>,
+        user: &User,
+        headers: &HeaderMap,
+        main: &maud::Markup,
+    ) -> Response {
+        let name = self.0.live.cache().read().name.clone();
+        let cluster = if name.is_empty() { "swarm" } else { &name };
+        let theme = auth::cookie(headers, "theme").unwrap_or_default();
+        let layout = Layout { cluster, user: &user.name, theme: &theme, ..layout };
+        Html(layout.render(main)).into_response()
+    }
+}
+
+async fn view(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let view = View::from_path(uri.path()).ok_or_else(HttpError::not_found)?;
+    let (state, sheet) = server.0.live.snapshot(&view).await;
+    let title = view.title(&server.0.live.cache().read());
+    let main = page::live(&view, &title, &state, &sheet);
+    let (scripts, styles): (&[&str], &[&str]) = match view {
+        View::Map | View::Services | View::Events => (&["map.js"], &[]),
+        View::Service(_) => (&["logs.js"], &[]),
+        View::Node(_) => (&[], &[]),
+        View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
+    };
+    let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
+    let mut response = server.render_page(layout, &user, &headers, &main);
+    if matches!(view, View::Task(_)) {
+        auth::allow_inline_styles(&mut response);
+    }
+    Ok(response)
+}
+
+async fn usage(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    headers: HeaderMap,
+) -> Response {
+    let layout = Layout { title: "Usage", path: "/usage", ..Layout::default() };
+    server.render_page(layout, &user, &headers, &page::usage())
+}
+
+async fn deploy_page(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    headers: HeaderMap,
+) -> Response {
+    let layout =
+        Layout { title: "Deploy", path: "/deploy", scripts: &["deploy.js"], ..Layout::default() };
+    server.render_page(layout, &user, &headers, &page::deploy(server.0.deploy.is_some()))
+}
+
+async fn deploy_stack(
+    State(server): State<Server>,
+    Form(deployment): Form<Deployment>,
+) -> Result<String, HttpError> {
+    let deploy = server.0.deploy.as_ref().ok_or_else(HttpError::not_found)?;
+    deploy.deploy(deployment).await.map_err(HttpError::invalid)
+}
+
+#[derive(Deserialize)]
+struct LiveQuery {
+    page: String,
+    state: String,
+}
+
+/// Events with what changes on a page. A browser that connects again names the last one it has got.
+async fn live(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Query(query): Query<LiveQuery>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let view = View::from_path(&query.page).ok_or_else(HttpError::not_found)?;
+    let state = last_event_id(&headers).unwrap_or(&query.state);
+    Ok(sse_response(user, server.0.live.events(&view, state)))
+}
+
+fn last_event_id(headers: &HeaderMap) -> Option<&str> {
+    headers.get("last-event-id")?.to_str().ok().filter(|id| !id.is_empty())
+}
+
+/// Sends events for as long as the user may have them.
+fn sse_response(user: User, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let events = events.take_until(Box::pin(user.revoked())).map(Ok::<_, io::Error>);
+    ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(events)).into_response()
+}
+
+#[derive(Deserialize)]
+struct LogQuery {
+    #[serde(default)]
+    service: String,
+    #[serde(default)]
+    task: String,
+    /// The last line that the page has, if it connects again.
+    after: Option<i64>,
+}
+
+async fn log(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Query(query): Query<LogQuery>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let mut selector = LogSelector::default();
+    {
+        let cluster = server.0.live.cache().read();
+        match cluster.service(&query.service) {
+            Some(service) => selector.service_ids.push(service.id.clone()),
+            None if cluster.tasks.contains_key(&query.task) => selector.task_ids.push(query.task),
+            None => return Err(HttpError::not_found()),
+        }
+    }
+    let after = last_event_id(&headers).and_then(|id| id.parse().ok()).or(query.after);
+    let lines = logs::follow(&user.connection.client(), selector, after).await?;
+    Ok(sse_response(user, lines))
+}
+
+async fn open_terminal(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(task): Path<String>,
+    upgrade: WebSocketUpgrade,
+) -> Result<Response, HttpError> {
+    let Some(permit) = server.0.terminals.try_acquire(&user.name) else {
+        let reason = format!("{MAX_PERMITS} terminals are open in your name: close one first");
+        return Ok(upgrade.on_upgrade(|socket| terminal::close(socket, reason)));
+    };
+    let target = {
+        let cluster = server.0.live.cache().read();
+        let task = cluster.tasks.get(&task).ok_or_else(HttpError::not_found)?;
+        let container = task.status.as_ref().and_then(|status| status.container.as_ref());
+        let container =
+            container.ok_or_else(|| HttpError::invalid("it has no container yet".into()))?;
+        let container_id = container.container_id.clone();
+        ContainerRef { node_id: task.node_id.clone(), container_id }
+    };
+    let client = user.connection.client();
+    Ok(upgrade.on_upgrade(|socket| async move {
+        tokio::select! {
+            () = terminal::serve(socket, client, target) => {}
+            () = user.revoked() => {}
+        }
+        drop(permit);
+    }))
+}
+
+/// What a form says besides its action.
+#[derive(Deserialize)]
+struct ActionForm {
+    #[serde(default)]
+    value: String,
+}
+
+async fn change_service(
+    Extension(user): Extension<User>,
+    Path((name, action)): Path<(String, String)>,
+    Form(form): Form<ActionForm>,
+) -> Result<String, HttpError> {
+    let action = ServiceAction::parse(&action, &form.value).map_err(HttpError::invalid)?;
+    Ok(action.execute(&user.connection.client(), &name).await?)
+}
+
+async fn change_node(
+    Extension(user): Extension<User>,
+    Path((id, action)): Path<(String, String)>,
+) -> Result<String, HttpError> {
+    Ok(set_availability(&user.connection.client(), &id, &action).await?)
+}
+
+fn fragment(markup: maud::Markup) -> Html<String> {
+    Html(fill_times(&markup.into_string(), SystemTime::now()))
+}
+
+async fn panel_audit(Extension(user): Extension<User>) -> Result<Html<String>, HttpError> {
+    Ok(fragment(panel::audit(&user.connection.client()).await?))
+}
+
+async fn panel_usage(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Query(query): Query<panel::UsageQuery>,
+) -> Result<Html<String>, HttpError> {
+    let response = panel::usage(&user.connection.client(), server.0.live.cache(), &query).await?;
+    Ok(fragment(response))
+}
+
+async fn panel_versions(
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+) -> Result<Html<String>, HttpError> {
+    Ok(fragment(panel::versions(&user.connection.client(), name).await?))
+}
+
+async fn panel_settings(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+) -> Result<Html<String>, HttpError> {
+    Ok(fragment(panel::settings(&user.connection.client(), server.0.live.cache(), name).await?))
+}
+
+async fn asset(Path(name): Path<String>) -> Result<Response, HttpError> {
+    let asset = ASSETS.iter().find(|asset| asset.name == name).ok_or_else(HttpError::not_found)?;
+    let mut response = (
+        [
+            (CONTENT_TYPE, asset.content_type),
+            (CACHE_CONTROL, "public, max-age=31536000, immutable"),
+        ],
+        asset.data,
+    )
+        .into_response();
+    if asset.is_gzip {
+        response
+            .headers_mut()
+            .insert(CONTENT_ENCODING, axum::http::HeaderValue::from_static("gzip"));
+    }
+    Ok(response)
+}
+
+async fn not_found(_: Request) -> Response {
+    let text = "There is nothing at this address.";
+    (StatusCode::NOT_FOUND, Html(page::message_page("Not found", text))).into_response()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! Looks at each request before anything else does: whether it is meant for this server, comes from its own pages, and whose it
+//! is.
+
+use std::sync::atomic::Ordering;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, HeaderName, ORIGIN, REFERRER_POLICY,
+    UPGRADE, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{Html, IntoResponse, Response};
+use http_body_util::BodyExt;
+
+use super::error::HttpError;
+use super::{Busy, Server};
+use crate::page;
+use crate::session::{Permit, User};
+use crate::view::View;
+
+/// Only what this server sends is run or loaded, and nobody frames its pages.
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
+/// The same for the page with a terminal, whose program writes styles.
+const CSP_INLINE_STYLES: &str = "default-src 'none'; script-src 'self'; \
+    style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; \
+    frame-ancestors 'none'; base-uri 'none'";
+/// Has the key of the page. Pages of other sites cannot send it without being asked for it, which is never granted.
+const PAGE_KEY_HEADER: &str = "x-swarm-page";
+
+/// Refuses a request, or passes it on with its user.
+pub async fn require_auth(
+    State(server): State<Server>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let mut response = match server.authorize(&mut request) {
+        Ok(()) => run_authorized(&server, request, next).await,
+        Err(HttpError(StatusCode::UNAUTHORIZED, _)) => server.login_required(),
+        Err(error) => error.into_response(),
+    };
+    let headers = response.headers_mut();
+    let defaults: [(HeaderName, &'static str); 4] = [
+        (CACHE_CONTROL, "no-store"),
+        (CONTENT_SECURITY_POLICY, CSP),
+        (REFERRER_POLICY, "same-origin"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    for (name, value) in defaults {
+        headers.entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Answers a request that is let through. If somebody who is logged in has sent it, the connection counts as busy until he has
+/// the whole answer, unless he has many of them.
+async fn run_authorized(server: &Server, request: Request, next: Next) -> Response {
+    let busy = request.extensions().get::<Busy>().cloned();
+    let user = request.extensions().get::<User>();
+    let permit = user.and_then(|user| server.0.permits.try_acquire(&user.name));
+    let Some((busy, permit)) = busy.zip(permit) else { return next.run(request).await };
+    busy.0.store(true, Ordering::Relaxed);
+    let response = next.run(request).await;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return response;
+    }
+    let guard = BusyGuard { busy, _permit: permit };
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _until_sent = &guard;
+            frame
+        }))
+    })
+}
+
+/// Says when it is dropped that nobody is being answered any more.
+struct BusyGuard {
+    busy: Busy,
+    _permit: Permit,
+}
+
+impl Drop for BusyGuard {
+    fn drop(&mut self) {
+        self.busy.0.store(false, Ordering::Relaxed);
+    }
+}
+
+/// Lets the page have styles of its own.
+pub fn allow_inline_styles(response: &mut Response) {
+    let policy = HeaderValue::from_static(CSP_INLINE_STYLES);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
+}
+
+/// The key of a page that connects: browsers let it send no headers then.
+fn key_from_query(query: Option<&str>) -> Option<&str> {
+    query?.split('&').find_map(|pair| pair.strip_prefix("key="))
+}
+
+/// Returns whether the session cookie is enough to `GET` a path. Browsers send no page key when they navigate, so these pages
+/// show the state of the cluster, but no specs, logs or audit events.
+fn is_page(path: &str) -> bool {
+    View::from_path(path).is_some() || ["/usage", "/deploy", "/live"].contains(&path)
+}
+
+/// The value of a cookie.
+pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
+    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let mut pairs =
+        cookies.flat_map(|header| header.split(';')).filter_map(|pair| pair.split_once('='));
+    pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim().to_owned())
+}
+
+impl Server {
+    /// The page for somebody whom nobody knows.
+    pub fn login_required(&self) -> Response {
+        (StatusCode::UNAUTHORIZED, Html(page::login(self.0.authenticator.is_some())))
+            .into_response()
+    }
+
+    /// Returns whether a `Host` header names this server. With TLS, the names are those of the certificate.
+    fn is_allowed_host(&self, host: &str) -> bool {
+        let Some(authenticator) = &self.0.authenticator else {
+            return self.0.hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host));
+        };
+        let authority = host.parse::<Authority>().ok().filter(|_| !host.contains('@'));
+        authority.is_some_and(|parsed| {
+            authenticator.is_server_name(parsed.host().trim_matches(['[', ']']))
+        })
+    }
+
+    fn authorize(&self, request: &mut Request) -> Result<(), HttpError> {
+        let reject = |status, message: &str| Err(HttpError(status, message.to_owned()));
+        let headers = request.headers();
+        let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+        let authority = request.uri().authority().map(|authority| authority.as_str());
+        let host = header(HOST).or(authority).unwrap_or_default();
+        if !self.is_allowed_host(host) {
+            return reject(StatusCode::MISDIRECTED_REQUEST, "this server has another name");
+        }
+        let is_safe = matches!(*request.method(), Method::GET | Method::HEAD);
+        let is_same_origin = header(ORIGIN)
+            .and_then(|origin| origin.split_once("://"))
+            .is_some_and(|(_, origin)| origin == host);
+        let is_trusted = is_same_origin && headers.contains_key(PAGE_KEY_HEADER);
+        if !is_safe && !is_trusted {
+            return reject(StatusCode::FORBIDDEN, "only pages of this server may do that");
+        }
+        if headers.contains_key(UPGRADE) && !is_same_origin {
+            return reject(StatusCode::FORBIDDEN, "only pages of this server may connect");
+        }
+        let path = request.uri().path();
+        if ["/login", "/login/challenge"].contains(&path) || path.starts_with("/assets/") {
+            return Ok(());
+        }
+        let key = headers.get(PAGE_KEY_HEADER).and_then(|key| key.to_str().ok());
+        let key = key.or_else(|| key_from_query(request.uri().query())).unwrap_or_default();
+        let session = cookie(headers, &self.0.cookie_name);
+        let Some(auth) = session.and_then(|session| self.0.sessions.authenticate(&session, key))
+        else {
+            return reject(StatusCode::UNAUTHORIZED, "log in first");
+        };
+        let is_page_load = is_safe && !headers.contains_key(UPGRADE) && is_page(path);
+        if !is_page_load && !auth.has_page_key {
+            return reject(StatusCode::FORBIDDEN, "missing or invalid page key: log in at /login");
+        }
+        request.extensions_mut().insert(auth.user);
+        Ok(())
+    }
+}

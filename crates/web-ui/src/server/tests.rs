@@ -1,0 +1,197 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use swarm_client::Client;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+use super::challenge::Proof;
+use super::*;
+
+/// A server whose managers never answer.
+fn test_server() -> (Server, User) {
+    let line = Connection::new(Arc::new(|| Client::new("/nonexistent".into())));
+    let hosts = vec!["127.0.0.1:1".to_owned()];
+    let server = Server::new(ServerConfig {
+        connection: line.clone(),
+        hosts,
+        deploy: None,
+        authenticator: None,
+    });
+    (server, User::new("ann".into(), line))
+}
+
+async fn send_request(server: &Server, method: &str, path: &str, headers: &str) -> String {
+    send_raw(server, format!("{method} {path} HTTP/1.0\r\n{headers}\r\n")).await
+}
+
+async fn send_raw(server: &Server, request: String) -> String {
+    let (mut browser, stream) = duplex(64 << 10);
+    let server = server.clone();
+    tokio::spawn(async move { server.serve_connection(stream, None, Busy::default()).await });
+    browser.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    browser.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+fn status(response: &str) -> &str {
+    response.split(' ').nth(1).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn requires_session_and_same_origin() {
+    let (server, user) = test_server();
+    let login =
+        send_request(&server, "GET", &server.login_path(user), "Host: 127.0.0.1:1\r\n").await;
+    let cookie = login.split("set-cookie: ").nth(1).and_then(|rest| rest.split(';').next());
+    let base = format!("Host: 127.0.0.1:1\r\nCookie: a=b; {}\r\n", cookie.unwrap());
+    let key = login.split("data-page-key=\"").nth(1).unwrap().split('"').next().unwrap();
+    let with_origin =
+        |origin: &str| format!("{base}Origin: http://{origin}\r\nX-Swarm-Page: {key}\r\n");
+    let upgrade = format!("{base}Connection: Upgrade\r\nUpgrade: websocket\r\n");
+    for (method, path, headers, expected) in [
+        ("GET", "/deploy", base.clone(), "200"),
+        ("GET", "/deploy", "Host: 127.0.0.1:1\r\n".to_owned(), "401"),
+        ("GET", "/deploy", base.replace("127.0.0.1", "evil.example"), "421"),
+        ("POST", "/nowhere", with_origin("127.0.0.1:1"), "404"),
+        ("POST", "/nowhere", with_origin("evil.example"), "403"),
+        ("POST", "/nowhere", base.clone(), "403"),
+        ("POST", "/deploy", with_origin("127.0.0.1:1").replace(key, "1"), "403"),
+        ("GET", "/terminal/x", upgrade, "403"),
+    ] {
+        let response = send_request(&server, method, path, &headers).await;
+        assert_eq!(status(&response), expected, "{method} {path} {headers}: {response}");
+        assert!(response.contains("content-security-policy: default-src 'none'"), "{response}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cookie_without_page_key_grants_read_only_access() {
+    let (server, user) = test_server();
+    let session = server.0.sessions.open(user);
+    let cookie = format!("Cookie: {}={}\r\n", server.0.cookie_name, session.cookie);
+    let base = format!("Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n{cookie}");
+    let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
+    for (method, path, extra, is_denied) in [
+        ("GET", "/deploy", "", false),
+        ("GET", "/panel/audit", "", true),
+        ("GET", "/panel/settings/web", "", true),
+        ("GET", "/log?service=web", "", true),
+        ("GET", "/log?service=web&key=k1", "", false),
+        ("POST", "/logout", "X-Swarm-Page: \r\n", true),
+        ("POST", "/nowhere", "X-Swarm-Page: 1\r\n", true),
+        ("POST", "/nowhere", "X-Swarm-Page: k1\r\n", false),
+        ("GET", "/terminal/x", upgrade, true),
+        ("GET", "/terminal/x?key=k1", upgrade, false),
+    ] {
+        let [path, extra] = [path, extra].map(|text| text.replace("k1", &session.page_key));
+        let response = send_request(&server, method, &path, &format!("{base}{extra}")).await;
+        assert_eq!(status(&response) == "403", is_denied, "{method} {path} {extra}: {response}");
+    }
+}
+
+/// Whether the connection keeps its place while this is answered.
+async fn is_marked_busy(server: &Server, path: &str, cookie: &str) -> bool {
+    let (mut browser, stream) = duplex(64 << 10);
+    let (server, busy) = (server.clone(), Busy::default());
+    let flag = busy.clone();
+    tokio::spawn(async move { server.serve_connection(stream, None, flag).await });
+    let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1:1\r\nCookie: {cookie}\r\n\r\n");
+    browser.write_all(request.as_bytes()).await.unwrap();
+    browser.read_exact(&mut [0; 12]).await.unwrap();
+    busy.0.load(Ordering::Relaxed)
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_authenticated_streams_mark_connection_busy() {
+    let (server, user) = test_server();
+    let cookie = format!("{}={}", server.0.cookie_name, server.0.sessions.open(user).cookie);
+    let live_path = "/live?page=/&state=x";
+    assert!(is_marked_busy(&server, live_path, &cookie).await);
+    assert!(!is_marked_busy(&server, live_path, "a=b").await);
+    assert!(!is_marked_busy(&server, "/login", &cookie).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejects_terminals_over_user_limit() {
+    let (server, user) = test_server();
+    let _open: Vec<_> = std::iter::from_fn(|| server.0.terminals.try_acquire(&user.name)).collect();
+    let session = server.0.sessions.open(user);
+    let (cookie, key) = (format!("{}={}", server.0.cookie_name, session.cookie), session.page_key);
+    let (mut browser, stream) = duplex(64 << 10);
+    tokio::spawn(async move { server.serve_connection(stream, None, Busy::default()).await });
+    let request = format!(
+        "GET /terminal/x?key={key} HTTP/1.1\r\nHost: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n\
+         Cookie: {cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+    );
+    browser.write_all(request.as_bytes()).await.unwrap();
+    let mut response = Vec::new();
+    browser.read_to_end(&mut response).await.unwrap();
+    let response = String::from_utf8_lossy(&response);
+    assert!(
+        response.ends_with("64 terminals are open in your name: close one first"),
+        "{response}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn serves_page_when_managers_are_unreachable() {
+    let (server, user) = test_server();
+    let session = server.0.sessions.open(user).cookie;
+    let headers = format!("Host: 127.0.0.1:1\r\nCookie: {}={session}\r\n", server.0.cookie_name);
+    let response = send_request(&server, "GET", "/services", &headers).await;
+    assert!(status(&response) == "200" && response.contains("data-state="), "{response}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn logout_invalidates_session_and_closes_streams() {
+    let (server, user) = test_server();
+    let session = server.0.sessions.open(user);
+    let streaming = server.0.sessions.authenticate(&session.cookie, "").unwrap().user;
+    let headers = format!(
+        "Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\nCookie: {}={}\r\nX-Swarm-Page: {}\r\n",
+        server.0.cookie_name, session.cookie, session.page_key
+    );
+    assert_eq!(status(&send_request(&server, "POST", "/logout", &headers).await), "200");
+    assert_eq!(status(&send_request(&server, "GET", "/deploy", &headers).await), "401");
+    tokio::time::timeout(Duration::from_secs(5), streaming.revoked()).await.unwrap();
+}
+
+/// Accepts every signature. Its certificate is valid for `m1` and `::1`.
+struct AnySignature(User);
+
+impl Authenticator for AnySignature {
+    fn is_server_name(&self, name: &str) -> bool {
+        ["m1", "::1"].contains(&name)
+    }
+
+    fn authenticate(&self, _: &Proof, _: Option<SocketAddr>) -> Result<User, String> {
+        Ok(self.0.clone())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejects_replayed_login_and_foreign_host() {
+    let (_, user) = test_server();
+    let (connection, authenticator) = (user.connection.clone(), Arc::new(AnySignature(user)));
+    let server = Server::new(ServerConfig {
+        connection,
+        hosts: Vec::new(),
+        deploy: None,
+        authenticator: Some(authenticator),
+    });
+    let response = send_request(&server, "GET", "/login/challenge", "Host: [::1]:8443\r\n").await;
+    let challenge = response.split_once("\r\n\r\n").unwrap().1;
+    let body = format!("certificate=c&signature=00&challenge={challenge}");
+    for (host, expected) in
+        [("evil.example", "421"), ("evil@m1", "421"), ("m1:8443", "200"), ("m1:8443", "403")]
+    {
+        let request = format!(
+            "POST /login HTTP/1.0\r\nHost: {host}\r\nOrigin: https://{host}\r\nX-Swarm-Page: 1\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        assert_eq!(status(&send_raw(&server, request).await), expected, "{host}");
+    }
+}

@@ -1,0 +1,282 @@
+//! Sessions of the web UI, the same for the local and the TLS server. A session has two secrets. Its cookie authenticates page
+//! loads. Its page key is required for everything else, because browsers send cookies to every port of a host: the key is kept
+//! in local storage, which is private to one origin.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swarm_api::id::random_id;
+use tokio::time::{Instant, sleep};
+
+use crate::connection::Connection;
+
+/// A key that nobody has used by then is worth nothing any more.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(120);
+/// Nobody stays logged in who has not been seen for so long.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
+/// Browsers that are logged in at the same time.
+const MAX_SESSIONS: usize = 256;
+/// Connections by which a user keeps his place, whoever else wants it: enough for several people with one client's file.
+pub const MAX_PERMITS: usize = 64;
+/// Between two looks whether somebody may stay who has something open.
+const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Somebody who is logged in.
+#[derive(Clone)]
+pub struct User {
+    /// As the managers know him.
+    pub name: String,
+    /// Speaks with the managers in his name, so that they judge what he may do.
+    pub connection: Connection,
+    is_revoked: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl User {
+    /// Somebody who may stay for as long as there are pages.
+    pub fn new(name: String, connection: Connection) -> Self {
+        Self { name, connection, is_revoked: Arc::new(|| false) }
+    }
+
+    /// Has him sent away as soon as `is_refused` says so.
+    #[must_use]
+    pub fn with_revocation(self, is_revoked: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { is_revoked: Arc::new(is_revoked), ..self }
+    }
+
+    /// Waits until he is to be sent away, to cut off what he has open.
+    pub async fn revoked(self) {
+        while !(self.is_revoked)() {
+            sleep(REVOCATION_INTERVAL).await;
+        }
+    }
+}
+
+/// A key that opens nothing. Keys are too long to be guessed, so wrong ones keep nobody out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this link was used already, or is too old")]
+pub struct InvalidToken;
+
+/// Counts the connections of each user that keep their place. Clones share them.
+#[derive(Clone, Default)]
+pub struct Permits(Arc<Mutex<HashMap<String, usize>>>);
+
+/// One of them, until it is dropped.
+pub struct Permit {
+    permits: Permits,
+    name: String,
+}
+
+impl Permits {
+    /// One for the user of this name; `None` if he has enough.
+    pub fn try_acquire(&self, name: &str) -> Option<Permit> {
+        let mut counts = self.0.lock();
+        let count = counts.entry(name.to_owned()).or_default();
+        if *count >= MAX_PERMITS {
+            return None;
+        }
+        *count += 1;
+        Some(Permit { permits: self.clone(), name: name.to_owned() })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut counts = self.permits.0.lock();
+        let remaining = counts.get(&self.name).map_or(0, |count| count.saturating_sub(1));
+        if remaining > 0 {
+            counts.insert(self.name.clone(), remaining);
+        } else {
+            counts.remove(&self.name);
+        }
+    }
+}
+
+/// All who are logged in, or may be.
+#[derive(Default)]
+pub struct Sessions(Mutex<SessionState>);
+
+#[derive(Default)]
+struct SessionState {
+    tokens: HashMap<String, (User, Instant)>,
+    /// By cookie.
+    sessions: HashMap<String, Session>,
+}
+
+/// The secrets of a new session.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Credentials {
+    pub cookie: String,
+    pub page_key: String,
+}
+
+struct Session {
+    user: User,
+    page_key: String,
+    last_seen: Instant,
+    /// Set when the session is removed, which closes its streams and terminals.
+    is_closed: Arc<AtomicBool>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The user of a request with a valid cookie.
+pub struct Authenticated {
+    pub user: User,
+    /// Whether the request also had the session's page key.
+    pub has_page_key: bool,
+}
+
+/// Compares two secrets in a time that does not depend on their common prefix.
+fn is_same_secret(left: &str, right: &str) -> bool {
+    let difference = left.bytes().zip(right.bytes()).fold(0, |acc, (a, b)| acc | (a ^ b));
+    left.len() == right.len() && difference == 0
+}
+
+impl Sessions {
+    /// Makes a key that lets `user` in once.
+    pub fn issue_token(&self, user: User) -> String {
+        let token = random_id();
+        let mut state = self.0.lock();
+        state.tokens.retain(|_, (_, issued_at)| issued_at.elapsed() < TOKEN_LIFETIME);
+        state.tokens.insert(token.clone(), (user, Instant::now()));
+        token
+    }
+
+    /// Exchanges a one-time token for a session.
+    pub fn redeem_token(&self, token: &str) -> Result<Credentials, InvalidToken> {
+        let mut state = self.0.lock();
+        match state.tokens.remove(token) {
+            Some((user, issued_at)) if issued_at.elapsed() < TOKEN_LIFETIME => Ok(state.open(user)),
+            _ => Err(InvalidToken),
+        }
+    }
+
+    /// Opens a session for an authenticated user.
+    pub fn open(&self, user: User) -> Credentials {
+        self.0.lock().open(user)
+    }
+
+    /// Authenticates a request by its cookie and page key.
+    pub fn authenticate(&self, cookie: &str, page_key: &str) -> Option<Authenticated> {
+        let mut state = self.0.lock();
+        let session = state.sessions.get_mut(cookie)?;
+        if session.last_seen.elapsed() < SESSION_TIMEOUT && !(session.user.is_revoked)() {
+            session.last_seen = Instant::now();
+            let has_page_key = is_same_secret(&session.page_key, page_key);
+            return Some(Authenticated { user: session.user.clone(), has_page_key });
+        }
+        state.sessions.remove(cookie);
+        None
+    }
+
+    /// Ends a session.
+    pub fn close(&self, cookie: &str) {
+        self.0.lock().sessions.remove(cookie);
+    }
+}
+
+impl SessionState {
+    fn open(&mut self, user: User) -> Credentials {
+        self.sessions.retain(|_, session| session.last_seen.elapsed() < SESSION_TIMEOUT);
+        if self.sessions.len() >= MAX_SESSIONS
+            && let Some(cookie) = self.eviction_candidate()
+        {
+            self.sessions.remove(&cookie);
+        }
+        let is_closed = Arc::new(AtomicBool::new(false));
+        let (closed, is_revoked) = (is_closed.clone(), user.is_revoked.clone());
+        let user = user.with_revocation(move || closed.load(Ordering::Relaxed) || is_revoked());
+        let (cookie, page_key) = (random_id(), random_id());
+        let session =
+            Session { user, page_key: page_key.clone(), last_seen: Instant::now(), is_closed };
+        self.sessions.insert(cookie.clone(), session);
+        Credentials { cookie, page_key }
+    }
+
+    /// The cookie of the session that makes room for another one: of whoever has most, so that he logs out nobody but himself.
+    fn eviction_candidate(&self) -> Option<String> {
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        for Session { user, .. } in self.sessions.values() {
+            *counts.entry(&user.name).or_default() += 1;
+        }
+        let (top_user, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        let candidates = self.sessions.iter().filter(|(_, session)| session.user.name == top_user);
+        candidates.min_by_key(|(_, session)| session.last_seen).map(|(cookie, _)| cookie.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_client::Client;
+
+    use super::*;
+
+    impl Sessions {
+        fn user(&self, cookie: &str) -> Option<User> {
+            self.authenticate(cookie, "").map(|auth| auth.user)
+        }
+    }
+
+    fn user() -> User {
+        named_user("ann")
+    }
+
+    fn named_user(name: &str) -> User {
+        let connect = || Client::new("/nonexistent".into());
+        User::new(name.into(), Connection::new(Arc::new(connect)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn token_is_single_use_and_expires() {
+        let sessions = Sessions::default();
+        let (first, second) = (sessions.issue_token(user()), sessions.issue_token(user()));
+        let cookie = sessions.redeem_token(&first).unwrap().cookie;
+        assert_eq!(sessions.user(&cookie).map(|user| user.name).as_deref(), Some("ann"));
+        assert_eq!(sessions.redeem_token(&first), Err(InvalidToken));
+        assert!(sessions.user(&first).is_none(), "a key is no cookie");
+        tokio::time::advance(TOKEN_LIFETIME).await;
+        assert_eq!(sessions.redeem_token(&second), Err(InvalidToken));
+        tokio::time::advance(SESSION_TIMEOUT).await;
+        assert!(sessions.user(&cookie).is_none());
+    }
+
+    #[tokio::test]
+    async fn revoked_user_loses_session() {
+        let (sessions, is_revoked) = (Sessions::default(), Arc::new(AtomicBool::new(false)));
+        let flag = is_revoked.clone();
+        let cookie =
+            sessions.open(user().with_revocation(move || flag.load(Ordering::Relaxed))).cookie;
+        assert!(sessions.user(&cookie).is_some());
+        is_revoked.store(true, Ordering::Relaxed);
+        assert!(sessions.user(&cookie).is_none());
+    }
+
+    #[test]
+    fn permits_are_limited_per_user() {
+        let permits = Permits::default();
+        let mut acquired: Vec<Permit> =
+            (0..MAX_PERMITS).filter_map(|_| permits.try_acquire("eve")).collect();
+        assert_eq!(acquired.len(), MAX_PERMITS);
+        assert!(permits.try_acquire("eve").is_none() && permits.try_acquire("ann").is_some());
+        acquired.pop();
+        assert!(permits.try_acquire("eve").is_some());
+    }
+
+    #[tokio::test]
+    async fn repeated_logins_do_not_evict_other_users() {
+        let sessions = Sessions::default();
+        let ann = sessions.open(user()).cookie;
+        let eve: Vec<String> =
+            (0..=MAX_SESSIONS).map(|_| sessions.open(named_user("eve")).cookie).collect();
+        let is_active =
+            [&ann, &eve[0], &eve[MAX_SESSIONS]].map(|cookie| sessions.user(cookie).is_some());
+        assert_eq!(is_active, [true, false, true]);
+    }
+}

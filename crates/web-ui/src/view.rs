@@ -1,0 +1,85 @@
+//! What pages show of the cluster, in parts that change one by one. Nothing here waits or reads a clock: the same cluster gives
+//! the same text, so that only changes are sent.
+
+mod diff;
+mod events;
+pub mod format;
+mod map;
+mod node;
+mod service;
+mod services;
+mod task;
+
+pub use self::diff::PageContent;
+use crate::cluster::Cluster;
+
+/// A page that follows the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum View {
+    Map,
+    Services,
+    /// By its name, so that the page goes on with one that is made anew.
+    Service(String),
+    /// By its id: names may be taken twice.
+    Node(String),
+    Task(String),
+    Events,
+}
+
+impl View {
+    /// The view at the path of a page.
+    pub fn from_path(path: &str) -> Option<Self> {
+        let mut segments = path.strip_prefix('/')?.split('/');
+        let view = match (segments.next()?, segments.next()) {
+            ("", None) => Self::Map,
+            ("services", None) => Self::Services,
+            ("events", None) => Self::Events,
+            ("service", Some(name)) => Self::Service(name.to_owned()),
+            ("node", Some(id)) => Self::Node(id.to_owned()),
+            ("task", Some(id)) => Self::Task(id.to_owned()),
+            _ => return None,
+        };
+        segments.next().is_none().then_some(view)
+    }
+
+    /// The path of its page. Names and ids need no encoding.
+    pub fn path(&self) -> String {
+        match self {
+            Self::Map => "/".to_owned(),
+            Self::Services => "/services".to_owned(),
+            Self::Events => "/events".to_owned(),
+            Self::Service(name) => format!("/service/{name}"),
+            Self::Node(id) => format!("/node/{id}"),
+            Self::Task(id) => format!("/task/{id}"),
+        }
+    }
+
+    /// What it shows of `cluster`.
+    pub fn render(&self, cluster: &Cluster) -> PageContent {
+        match self {
+            Self::Map => map::render(cluster),
+            Self::Services => services::render(cluster),
+            Self::Service(name) => service::render(cluster, name),
+            Self::Node(id) => node::render(cluster, id),
+            Self::Task(id) => task::render(cluster, id),
+            Self::Events => events::render(cluster),
+        }
+    }
+
+    /// The title of its page.
+    pub fn title(&self, cluster: &Cluster) -> String {
+        match self {
+            Self::Map => "Map".to_owned(),
+            Self::Services => "Services".to_owned(),
+            Self::Events => "Events".to_owned(),
+            Self::Service(name) => name.clone(),
+            Self::Node(id) => cluster.hostname(id).to_owned(),
+            Self::Task(id) => {
+                cluster.tasks.get(id).map_or(id.clone(), |task| cluster.task_name(task))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,170 @@
+//! What a page consists of, and how that differs from what a browser has. Pure.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use maud::Markup;
+use serde::Serialize;
+
+/// A piece of a page, whose outermost element has its id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fragment {
+    pub id: String,
+    pub html: String,
+    /// Where the elements of a long list are in it, one after the other.
+    rows: Vec<Range<usize>>,
+}
+
+/// All pieces, in their order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PageContent {
+    /// Of the element around them.
+    pub class: String,
+    pub fragments: Vec<Fragment>,
+}
+
+/// What has changed, as the page's script reads it.
+#[derive(Debug, Serialize)]
+pub struct Patch<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    class: Option<&'a str>,
+    /// Ids of all parts, if others are there than before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<Vec<&'a str>>,
+    parts: Vec<FragmentPatch<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+struct FragmentPatch<'a> {
+    id: &'a str,
+    html: String,
+}
+
+impl PageContent {
+    pub fn new(class: impl Into<String>) -> Self {
+        Self { class: class.into(), fragments: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn with(mut self, id: impl Into<String>, html: Markup) -> Self {
+        self.add(id, html);
+        self
+    }
+
+    pub fn add(&mut self, id: impl Into<String>, html: Markup) {
+        self.add_list(id, html, &[]);
+    }
+
+    /// Adds a part with `rows` in it, which stand one after the other in one element. Each has an id or address of its own.
+    pub fn add_list(&mut self, id: impl Into<String>, html: Markup, rows: &[Markup]) {
+        let (html, mut end) = (html.into_string(), 0);
+        let ranges = rows.iter().filter_map(|row| {
+            let start = end + html.get(end..)?.find(&row.0)?;
+            end = start + row.0.len();
+            Some(start..end)
+        });
+        let rows = ranges.collect();
+        self.fragments.push(Fragment { id: id.into(), html, rows });
+    }
+
+    /// What a browser with `former` has to be told; nothing if it shows the same.
+    pub fn diff<'a>(&'a self, previous: &Self) -> Option<Patch<'a>> {
+        let existing: HashMap<&str, &Fragment> =
+            previous.fragments.iter().map(|fragment| (fragment.id.as_str(), fragment)).collect();
+        let parts = self.fragments.iter().filter_map(|fragment| {
+            let html = match existing.get(fragment.id.as_str()) {
+                Some(previous) if previous.html == fragment.html => return None,
+                Some(previous) => fragment.diff(previous),
+                None => fragment.html.clone(),
+            };
+            Some(FragmentPatch { id: &fragment.id, html })
+        });
+        let parts: Vec<FragmentPatch<'_>> = parts.collect();
+        let ids = |content: &'a Self| content.fragments.iter().map(|fragment| fragment.id.as_str());
+        let is_same_order =
+            ids(self).eq(previous.fragments.iter().map(|fragment| fragment.id.as_str()));
+        let order = (!is_same_order).then(|| ids(self).collect());
+        let class = (self.class != previous.class).then_some(self.class.as_str());
+        let is_same = parts.is_empty() && is_same_order && class.is_none();
+        (!is_same).then_some(Patch { class, order, parts })
+    }
+}
+
+impl Fragment {
+    fn rows(&self) -> Vec<&str> {
+        self.rows.iter().map(|range| &self.html[range.clone()]).collect()
+    }
+
+    /// Its text for somebody who has `former`: of rows that are as they were, and where they were, only the first is named.
+    fn diff(&self, previous: &Self) -> String {
+        let (Some(first), Some(last)) = (self.rows.first(), self.rows.last()) else {
+            return self.html.clone();
+        };
+        let (rows, old_rows) = (self.rows(), previous.rows());
+        let positions: HashMap<&str, usize> =
+            old_rows.iter().enumerate().map(|(index, row)| (*row, index)).collect();
+        let mut html = self.html[..first.start].to_owned();
+        let mut index = 0;
+        while index < rows.len() {
+            let position = positions.get(rows[index]).copied().unwrap_or(old_rows.len());
+            let pairs = rows[index..].iter().zip(&old_rows[position..]);
+            let unchanged = pairs.take_while(|(row, other)| row == other).count();
+            if unchanged == 0 {
+                html.push_str(rows[index]);
+            } else {
+                html.push_str(&stub(rows[index], unchanged));
+            }
+            index += unchanged.max(1);
+        }
+        html + &self.html[last.end..]
+    }
+}
+
+/// Stands for `count` rows, of which `row` is the first: it without its contents.
+fn stub(row: &str, count: usize) -> String {
+    // In attributes, this sign is written otherwise.
+    let head = row.split('>').next().unwrap_or_default();
+    let name = head.trim_start_matches('<').split(' ').next().unwrap_or_default();
+    format!("{head} data-same=\"{count}\"></{name}>")
+}
+
+#[cfg(test)]
+mod tests {
+    use maud::html;
+
+    use super::*;
+
+    fn list(title: &str, rows: &[(&str, &str)]) -> PageContent {
+        let rows: Vec<Markup> =
+            rows.iter().map(|(id, text)| html! { li #(id) title=">" { (text) } }).collect();
+        let mut content = PageContent::new("list");
+        content.add_list("l", html! { ul #l title=(title) { @for row in &rows { (row) } } }, &rows);
+        content
+    }
+
+    fn patch_html(content: &PageContent, previous: &PageContent) -> String {
+        let patch = content.diff(previous).unwrap();
+        assert!(patch.order.is_none() && patch.class.is_none());
+        patch.parts[0].html.clone()
+    }
+
+    #[test]
+    fn unchanged_rows_are_not_resent() {
+        let previous = list("a", &[("1", "a"), ("2", "b"), ("3", "c"), ("4", "d")]);
+        assert!(previous.diff(&previous).is_none());
+        let edited = list("a", &[("1", "a"), ("2", "b"), ("3", "new"), ("4", "d")]);
+        assert_eq!(
+            patch_html(&edited, &previous),
+            "<ul id=\"l\" title=\"a\"><li id=\"1\" title=\"&gt;\" data-same=\"2\"></li>\
+             <li id=\"3\" title=\"&gt;\">new</li>\
+             <li id=\"4\" title=\"&gt;\" data-same=\"1\"></li></ul>"
+        );
+        let moved = list("b", &[("3", "c"), ("4", "d"), ("1", "a"), ("2", "b")]);
+        assert_eq!(
+            patch_html(&moved, &previous),
+            "<ul id=\"l\" title=\"b\"><li id=\"3\" title=\"&gt;\" data-same=\"2\"></li>\
+             <li id=\"1\" title=\"&gt;\" data-same=\"2\"></li></ul>"
+        );
+        assert_eq!(patch_html(&list("a", &[]), &previous), "<ul id=\"l\" title=\"a\"></ul>");
+    }
+}

@@ -1,0 +1,101 @@
+//! What has happened lately, as the objects tell it: the last step of each task, node and service.
+
+use maud::{Markup, html};
+use prost_types::Timestamp;
+use swarm_api::time::to_nanos;
+use swarm_api::{Node, Service, Task};
+use swarm_docker_types::task::state;
+
+use super::PageContent;
+use super::format::time;
+use crate::cluster::Cluster;
+use crate::cluster::service_status::pending_reason;
+use crate::cluster::task_style::TaskStyle;
+
+/// Events that are shown.
+const MAX_EVENTS: usize = 200;
+
+struct Event {
+    timestamp: Timestamp,
+    style: TaskStyle,
+    id: String,
+    text: Markup,
+}
+
+pub fn render(cluster: &Cluster) -> PageContent {
+    let tasks = cluster.tasks.values().filter_map(|task| task_event(cluster, task));
+    let nodes = cluster.nodes.values().filter_map(node_event);
+    let services = cluster.services.values().flat_map(service_events);
+    let mut events: Vec<Event> = tasks.chain(nodes).chain(services).collect();
+    events.sort_by(|a, b| {
+        to_nanos(&b.timestamp).cmp(&to_nanos(&a.timestamp)).then_with(|| a.id.cmp(&b.id))
+    });
+    events.truncate(MAX_EVENTS);
+    let line = |event: &Event| {
+        html! {
+            p #(event.id) {
+                (time(Some(&event.timestamp))) i.t.(event.style.as_str()) {} span { (event.text) }
+            }
+        }
+    };
+    let lines: Vec<Markup> = events.iter().map(line).collect();
+    let mut content = PageContent::new("events");
+    content.add_list("list", html! { div #list { @for line in &lines { (line) } } }, &lines);
+    content
+}
+
+fn task_event(cluster: &Cluster, task: &Task) -> Option<Event> {
+    let timestamp = task.status.as_ref()?.timestamp?;
+    let (reason, node) = (pending_reason(task), cluster.hostname(&task.node_id));
+    let text = html! {
+        a href={ "/task/" (task.id) } { (cluster.task_name(task)) }
+        @if task.slot != 0 && !node.is_empty() { " on " (node) }
+        " " (state(task.state()))
+        @if !reason.is_empty() { ": " span.why { (reason) } }
+    };
+    let style = TaskStyle::for_task(task, None);
+    Some(Event { timestamp, style, id: format!("e-{}", task.id), text })
+}
+
+fn node_event(node: &Node) -> Option<Event> {
+    let timestamp = node.status.as_ref()?.since?;
+    let (status, style) = match node.is_ready() {
+        true => ("is ready", TaskStyle::Running),
+        false => ("does not answer", TaskStyle::Failed),
+    };
+    let text = html! { "node " a href={ "/node/" (node.id) } { (node.hostname()) } " " (status) };
+    Some(Event { timestamp, style, id: format!("e-{}", node.id), text })
+}
+
+/// When it was made, and its last update.
+fn service_events(service: &Service) -> Vec<Event> {
+    let name = service.spec_name();
+    let describe = |action: &str, reason: &str| {
+        html! {
+            "service " a href={ "/service/" (name) } { (name) } " " (action)
+            @if !reason.is_empty() { ": " (reason) }
+        }
+    };
+    let mut events = Vec::new();
+    if let Some(timestamp) = service.meta.as_ref().and_then(|meta| meta.created_at) {
+        let id = format!("e-{}-made", service.id);
+        events.push(Event {
+            timestamp,
+            style: TaskStyle::Finished,
+            id,
+            text: describe("was made", ""),
+        });
+    }
+    if let Some(status) = &service.update_status
+        && let Some(timestamp) = status.completed_at.or(status.started_at)
+    {
+        let (action, style) = match (service.is_update_paused(), service.is_updating()) {
+            (true, _) => ("stopped in the middle of an update", TaskStyle::Failed),
+            (false, true) => ("is being updated", TaskStyle::Starting),
+            (false, false) => ("was updated", TaskStyle::Running),
+        };
+        let id = format!("e-{}-update", service.id);
+        events.push(Event { timestamp, style, id, text: describe(action, &status.message) });
+    }
+    events
+}

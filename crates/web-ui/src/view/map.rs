@@ -1,0 +1,212 @@
+//! The map: nodes with their tasks as blocks.
+
+use std::collections::{BTreeMap, HashMap};
+
+use maud::{Markup, html};
+use swarm_api::natural_sort::natural_cmp;
+use swarm_api::{Node, NodeAvailability, Reachability, Task};
+use swarm_docker_types::display::without_digest;
+use swarm_docker_types::node::availability;
+
+use super::PageContent;
+use super::format::{block, count, percent, time};
+use crate::cluster::Cluster;
+use crate::cluster::service_status::ServiceStatus;
+use crate::cluster::task_style::{TaskStyle, is_on_map};
+
+/// Up to so many tasks on each of so many nodes, each task has a line for its name and image.
+const DETAILED_LIMITS: (usize, usize) = (16, 6);
+/// Percent in use from which on a node is marked, also where there is no room for more.
+const HIGH_USAGE_PERCENT: u64 = 85;
+/// Services in trouble that are told at once: the map is to stay in sight.
+const MAX_PROBLEMS: usize = 6;
+/// Up to so many tasks in all, blocks have room for their names. More are squares.
+const MAX_LABELED_TASKS: usize = 240;
+
+pub fn render(cluster: &Cluster) -> PageContent {
+    let mut by_node: HashMap<&str, Vec<&Task>> = HashMap::new();
+    for task in cluster.tasks.values().filter(|task| is_on_map(task)) {
+        let node = cluster.nodes.get(&task.node_id).map_or("", |node| node.id.as_str());
+        by_node.entry(node).or_default().push(task);
+    }
+    by_node.values_mut().for_each(|tasks| tasks.sort_by(|a, b| compare_tasks(a, b)));
+    let density = density(cluster.nodes.len(), &by_node);
+    // A few nodes share the width of the page.
+    let width_class = match cluster.nodes.len() {
+        count if count <= DETAILED_LIMITS.1 => format!(" of-{count}"),
+        _ => String::new(),
+    };
+    let mut content = PageContent::new(format!("map {density}{width_class}"));
+    content.add("sum", summary(cluster, &by_node));
+    content.add("troubles", problems(cluster));
+    let unassigned = by_node.get("").map_or(&[][..], Vec::as_slice);
+    if !unassigned.is_empty() {
+        let blocks = blocks(cluster, unassigned, density);
+        let body = html! { h2 { "No node yet" } div.tasks { @for block in &blocks { (block) } } };
+        content.add_list("n-none", html! { section.node #n-none { (body) } }, &blocks);
+    }
+    for node in cluster.sorted_nodes() {
+        let tasks = by_node.get(node.id.as_str()).map_or(&[][..], Vec::as_slice);
+        let blocks = blocks(cluster, tasks, density);
+        content.add_list(format!("n-{}", node.id), node_column(cluster, node, &blocks), &blocks);
+    }
+    content
+}
+
+/// Tasks of a service stand together, wherever they are.
+fn compare_tasks(a: &Task, b: &Task) -> std::cmp::Ordering {
+    natural_cmp(a.service_name(), b.service_name())
+        .then_with(|| (a.slot, &a.id).cmp(&(b.slot, &b.id)))
+}
+
+fn density(nodes: usize, by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
+    let (max, total) =
+        (by_node.values().map(Vec::len).max(), by_node.values().map(Vec::len).sum::<usize>());
+    if nodes <= DETAILED_LIMITS.1 && max.unwrap_or(0) <= DETAILED_LIMITS.0 {
+        "roomy"
+    } else if total <= MAX_LABELED_TASKS {
+        "close"
+    } else {
+        "dense"
+    }
+}
+
+fn blocks(cluster: &Cluster, tasks: &[&Task], density: &str) -> Vec<Markup> {
+    tasks.iter().map(|task| task_block(cluster, task, density)).collect()
+}
+
+fn task_block(cluster: &Cluster, task: &Task, density: &str) -> Markup {
+    let label = if task.slot == 0 { task.service_name().to_owned() } else { task.slot_name() };
+    let image = task.container().filter(|_| density == "roomy").map(|c| without_digest(&c.image));
+    // Where it is from matters less than what it is.
+    let image = image.as_ref().and_then(|image| image.rsplit('/').next());
+    block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
+}
+
+fn node_column(cluster: &Cluster, node: &Node, blocks: &[Markup]) -> Markup {
+    let is_inactive = node.is_down() || node.availability() != NodeAvailability::Active;
+    html! {
+        section.node.off[is_inactive] #{ "n-" (node.id) } {
+            h2 { a href={ "/node/" (node.id) } { (node.hostname()) } (role_badge(node)) }
+            p.state_badges { (state_badges(node)) (usage(cluster, node)) }
+            div.tasks { @for block in blocks { (block) } }
+        }
+    }
+}
+
+/// What a node is among the managers; nothing for a worker.
+pub fn role_badge(node: &Node) -> Markup {
+    let label = match &node.manager_status {
+        None => return html! {},
+        Some(status) if status.leader => "leader",
+        Some(status) if status.reachability() == Reachability::Unreachable => "manager, silent",
+        Some(_) => "manager",
+    };
+    html! { " " small { (label) } }
+}
+
+/// What is to say of a node that is not as it should be.
+pub fn state_badges(node: &Node) -> Markup {
+    let status = node.status.clone().unwrap_or_default();
+    let disk = status.disk.map(|disk| disk.available).unwrap_or_default();
+    let label = availability(node.availability());
+    html! {
+        @if node.is_down() {
+            strong.bad { "down" } " " (time(status.since.as_ref())) " "
+        } @else if !node.is_ready() {
+            strong.bad { "not ready" } " "
+        }
+        @if node.availability() != NodeAvailability::Active {
+            strong.odd { @if label == "drain" { "drained" } @else { "paused" } } " "
+        }
+        @if !disk.is_empty() { strong.bad { (disk) } " " }
+    }
+}
+
+/// Processor and memory in use, where the managers tell it.
+pub fn usage(cluster: &Cluster, node: &Node) -> Markup {
+    let resources =
+        node.description.as_ref().and_then(|description| description.resources.as_ref());
+    let Some((used, capacity)) = cluster.usage.get(&node.id).zip(resources) else {
+        return html! {};
+    };
+    if node.is_down() {
+        return html! {};
+    }
+    let cpu = percent(used.nano_cpus, capacity.nano_cpus.unsigned_abs());
+    let memory = percent(used.memory_bytes, capacity.memory_bytes.unsigned_abs());
+    let disk = percent(used.disk_bytes, used.disk_total);
+    html! {
+        @for (name, value) in [("CPU", cpu), ("memory", memory), ("disk", disk)] {
+            @if let Some(value) = value {
+                span.used.odd[value >= HIGH_USAGE_PERCENT] { (name) " " b { (value) " %" } } " "
+            }
+        }
+    }
+}
+
+/// How many tasks have each look, which also explains the looks.
+fn summary(cluster: &Cluster, by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
+    let mut styles: BTreeMap<TaskStyle, usize> = BTreeMap::from([(TaskStyle::Running, 0)]);
+    for task in by_node.values().flatten() {
+        *styles.entry(TaskStyle::for_task(task, cluster.nodes.get(&task.node_id))).or_default() +=
+            1;
+    }
+    let down = cluster.nodes.values().filter(|node| !node.is_ready()).count();
+    html! {
+        p.sum #sum {
+            span {
+                (count(cluster.nodes.len(), "node"))
+                @if down > 0 { ", " strong.bad { (down) " down" } }
+            }
+            @for (style, number) in styles.iter().rev() {
+                span { i.t.(style.as_str()) {} " " b { (number) } " " (style.as_str()) }
+            }
+        }
+    }
+}
+
+/// Services that are not as they should be, and why: first those that something keeps from running.
+fn problems(cluster: &Cluster) -> Markup {
+    let groups = cluster.tasks_by_service();
+    let mut services: Vec<_> = cluster.services.values().collect();
+    services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
+    let rows = services.into_iter().filter_map(|service| {
+        let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+        let status = ServiceStatus::new(cluster, service, tasks);
+        let is_healthy = status.is_converged() && !service.is_updating();
+        (!is_healthy).then(|| problem_row(&status))
+    });
+    let (mut rows, converging): (Vec<_>, Vec<_>) = rows.partition(|(is_blocked, _)| *is_blocked);
+    rows.extend(converging);
+    let (first, rest) = rows.split_at(rows.len().min(MAX_PROBLEMS));
+    html! {
+        div.troubles #troubles hidden[rows.is_empty()] {
+            ul { @for (_, row) in first { (row) } }
+            @if !rest.is_empty() {
+                details #more {
+                    summary { (rest.len()) " more" }
+                    ul { @for (_, row) in rest { (row) } }
+                }
+            }
+        }
+    }
+}
+
+/// A line about a service, and whether something keeps it from running: otherwise it is on its way.
+fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
+    let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors());
+    let is_blocked = !errors.is_empty() || status.service.is_update_paused();
+    let line = html! {
+        li.busy[!is_blocked] {
+            a href={ "/service/" (name) } { (name) }
+            " " span.num { (counts.running) " of " (counts.desired) }
+            @if let Some(update) = status.update_summary() { " " span.odd { (update) } }
+            @for error in errors {
+                " " span.message { (error.message) }
+                @if error.retry_at.is_some() { ", again " (time(error.retry_at.as_ref())) }
+            }
+        }
+    };
+    (is_blocked, line)
+}

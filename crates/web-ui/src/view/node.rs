@@ -1,0 +1,80 @@
+//! One node: what it is, what it uses, and its tasks.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+use swarm_api::{Node, NodeAvailability, Task};
+use swarm_docker_types::node::role;
+
+use super::PageContent;
+use super::format::size;
+use super::map::{state_badges, usage};
+use super::task::{Column, table};
+use crate::cluster::{Cluster, created_index};
+
+const NANOS_PER_CPU: i64 = 1_000_000_000;
+
+pub fn render(cluster: &Cluster, id: &str) -> PageContent {
+    let Some(node) = cluster.nodes.get(id) else {
+        let text = "This node is no part of the cluster any more.";
+        return PageContent::new("of-node")
+            .with("gone", html! { div.empty #gone { p { (text) } } });
+    };
+    let mut tasks: Vec<&Task> = cluster.tasks.values().filter(|task| task.node_id == id).collect();
+    tasks.sort_by_key(|task| Reverse(created_index(task)));
+    let head = html! {
+        div.head #head {
+            p.line {
+                @if node.is_available() { "Ready. " } @else { (state_badges(node)) }
+                (usage(cluster, node))
+            }
+            (details(node))
+            (actions(node))
+        }
+    };
+    let columns = [Column::Name, Column::State, Column::Since, Column::Image];
+    PageContent::new("of-node")
+        .with("head", head)
+        .with("tasks", table(cluster, "Tasks", &tasks, &columns))
+}
+
+fn details(node: &Node) -> Markup {
+    let description = node.description.clone().unwrap_or_default();
+    let resources = description.resources.unwrap_or_default();
+    let platform = description.platform.unwrap_or_default();
+    let version = description.engine.map(|engine| engine.version).unwrap_or_default();
+    let address = node.status.as_ref().map_or("", |status| &status.addr);
+    let labels = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).map(|a| &a.labels);
+    let role_label = match &node.manager_status {
+        Some(status) if status.leader => "leader of the managers",
+        _ => role(node.role()),
+    };
+    html! {
+        dl.details {
+            div { dt { "Role" } dd { (role_label) } }
+            @if !address.is_empty() { div { dt { "Address" } dd { (address) } } }
+            @if resources.nano_cpus > 0 {
+                div { dt { "CPUs" } dd { (resources.nano_cpus / NANOS_PER_CPU) } }
+                div { dt { "Memory" } dd { (size(resources.memory_bytes.unsigned_abs())) } }
+            }
+            div { dt { "Platform" } dd { (platform.os) "/" (platform.architecture) } }
+            div { dt { "Version" } dd { (version) } }
+            @for (key, value) in labels.into_iter().flatten() {
+                div { dt { (key) } dd { @if value.is_empty() { "set" } @else { (value) } } }
+            }
+        }
+    }
+}
+
+fn actions(node: &Node) -> Markup {
+    let is_active = node.availability() == NodeAvailability::Active;
+    html! {
+        div.actions data-of=(node.id) data-name=(node.hostname()) {
+            @if !is_active { button type="button" data-ask="active" { "Activate…" } }
+            @if is_active { button type="button" data-ask="pause" { "Pause…" } }
+            @if node.availability() != NodeAvailability::Drain {
+                button type="button" data-ask="drain" { "Drain…" }
+            }
+        }
+    }
+}

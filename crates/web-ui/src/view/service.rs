@@ -1,0 +1,70 @@
+//! One service: its tasks, what may be done with it. Its versions and its settings are panels.
+
+use maud::{Markup, html};
+use swarm_api::Service;
+use swarm_docker_types::display::{ports, without_digest};
+
+use super::PageContent;
+use super::format::time;
+use super::services::{placement_summary, replica_count, status_badges};
+use super::task::{Column, table};
+use crate::cluster::Cluster;
+use crate::cluster::service_status::ServiceStatus;
+
+pub fn render(cluster: &Cluster, name: &str) -> PageContent {
+    let Some(service) = cluster.service(name) else {
+        let not_found = html! {
+            div.empty #not_found {
+                p { "There is no service " b { (name) } ". It may have been removed." }
+            }
+        };
+        return PageContent::new("of-service").with("gone", not_found);
+    };
+    let groups = cluster.tasks_by_service();
+    let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+    let status = ServiceStatus::new(cluster, service, tasks);
+    let head = html! {
+        div.head #head {
+            p.line {
+                b.num { (replica_count(&status)) } " " (placement_summary(cluster, &status)) (status_badges(&status))
+            }
+            (details(service))
+            (actions(service))
+        }
+    };
+    let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
+    PageContent::new("of-service")
+        .with("head", head)
+        .with("tasks", table(cluster, "Tasks", tasks, &columns))
+}
+
+fn details(service: &Service) -> Markup {
+    let image = service.spec.as_ref().and_then(|spec| spec.container()).map_or("", |c| &c.image);
+    let ports = ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
+    let stack = crate::cluster::stack_name(service);
+    let created = service.meta.as_ref().and_then(|meta| meta.created_at);
+    html! {
+        dl.details {
+            div { dt { "Image" } dd { (without_digest(image)) } }
+            @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
+            @if !stack.is_empty() { div { dt { "Stack" } dd { (stack) } } }
+            div { dt { "Made" } dd { (time(created.as_ref())) " ago" } }
+        }
+    }
+}
+
+/// Buttons that ask before they act. Whoever may not is told so by the managers.
+fn actions(service: &Service) -> Markup {
+    let name = service.spec_name();
+    let has_previous = service.previous_spec.is_some();
+    html! {
+        div.actions data-of=(name) {
+            @if let Some(replicas) = service.replicas() {
+                button type="button" data-ask="scale" data-value=(replicas) { "Scale…" }
+            }
+            button type="button" data-ask="restart" { "Restart…" }
+            @if has_previous { button type="button" data-ask="rollback" { "Roll back…" } }
+            button.bad type="button" data-ask="remove" { "Remove…" }
+        }
+    }
+}

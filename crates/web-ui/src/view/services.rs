@@ -1,0 +1,127 @@
+//! All services, by their stacks.
+
+use std::collections::BTreeSet;
+
+use maud::{Markup, html};
+use swarm_api::StackQuotaStatus;
+use swarm_api::quota::Resource;
+use swarm_api::service_spec::Mode;
+use swarm_docker_types::display::{mode, ports, without_digest};
+
+use super::PageContent;
+use super::format::{block, count, time};
+use crate::cluster::Cluster;
+use crate::cluster::service_status::ServiceStatus;
+use crate::cluster::task_style::is_on_map;
+
+/// More tasks of a service than these are told by their number alone.
+const MAX_BLOCKS: usize = 24;
+
+pub fn render(cluster: &Cluster) -> PageContent {
+    let groups = cluster.tasks_by_service();
+    let mut content = PageContent::new("services");
+    let stacks = cluster.stacks();
+    if stacks.is_empty() {
+        let hint = "swarmctl service create --name web --publish 80:80 nginx";
+        let text = "No service runs here yet. Deploy a stack, or make one:";
+        content.add("none", html! { div.empty #none { p { (text) } pre { (hint) } } });
+    }
+    for (name, services) in stacks {
+        let id = format!("s-{name}");
+        let rows = services.iter().map(|service| {
+            let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+            row(cluster, &ServiceStatus::new(cluster, service, tasks))
+        });
+        let rows: Vec<Markup> = rows.collect();
+        let table = html! {
+            section.stack #(id) {
+                h2 {
+                    @if name.is_empty() { "No stack" } @else { (name) }
+                    " " small { (count(services.len(), "service")) }
+                    @if let Some(quota) = cluster.quotas.get(name) {
+                        " " small { (quota_usage(quota)) }
+                    }
+                }
+                table {
+                    thead { tr {
+                        th { "Service" } th.num { "Runs" } th { "Tasks" }
+                        th { "Image" } th { "Ports" } th { "Changed" }
+                    } }
+                    tbody { @for row in &rows { (row) } }
+                }
+            }
+        };
+        content.add_list(id, table, &rows);
+    }
+    content
+}
+
+/// Formats the usage and limit of each resource.
+fn quota_usage(quota: &StackQuotaStatus) -> String {
+    let usage = Resource::ALL
+        .map(|r| format!("{} {}/{}", r.name(), r.format(quota.usage(r)), r.format(quota.limit(r))));
+    format!("(quota: {})", usage.join(", "))
+}
+
+fn row(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
+    let service = status.service;
+    let (name, stack) = (service.spec_name(), crate::cluster::stack_name(service));
+    let short_name =
+        name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
+    let image = service.spec.as_ref().and_then(|spec| spec.container()).map_or("", |c| &c.image);
+    let updated = service.meta.as_ref().and_then(|meta| meta.updated_at);
+    html! {
+        tr #{ "r-" (service.id) } data-s=(name) {
+            th scope="row" { a href={ "/service/" (name) } { (short_name) } }
+            td.num { (replica_count(status)) }
+            td.run { (task_blocks(cluster, status)) (status_badges(status)) }
+            td.image { (without_digest(image)) }
+            td.ports { (ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))) }
+            td.when { (time(updated.as_ref())) }
+        }
+    }
+}
+
+/// `3 of 3`, and what a job has done.
+pub fn replica_count(status: &ServiceStatus<'_>) -> Markup {
+    let counts = &status.counts;
+    html! {
+        @if status.service.is_job() {
+            (counts.completed) "/" (counts.total_completions) " done"
+        } @else {
+            span.bad[!status.is_converged()] { (counts.running) "/" (counts.desired) }
+        }
+    }
+}
+
+fn task_blocks(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
+    let mut visible: Vec<_> = status.tasks.iter().filter(|task| is_on_map(task)).collect();
+    visible.sort_by_key(|task| (task.slot, &task.node_id));
+    let exceeds_limit = visible.len() > MAX_BLOCKS;
+    html! {
+        @if !exceeds_limit && !visible.is_empty() {
+            span.squares { @for task in visible { (block(cluster, task, "", html! {})) } }
+        }
+    }
+}
+
+/// What is to say of a service that is not at rest.
+pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
+    let is_idle = status.service.mode() == Mode::Replicated(Default::default());
+    html! {
+        @if let Some(update) = status.update_summary() { " " span.odd { (update) } }
+        @if is_idle { " " span.soft { "scaled to 0" } }
+        @for error in status.errors() {
+            " " span.message { (error.message) }
+            @if let Some(at) = error.retry_at { span.soft { ", again " (time(Some(&at))) } }
+        }
+    }
+}
+
+/// How a service places its tasks, in words.
+pub fn placement_summary(cluster: &Cluster, status: &ServiceStatus<'_>) -> String {
+    let visible = status.tasks.iter().filter(|task| is_on_map(task));
+    let nodes: BTreeSet<&str> = visible.map(|task| task.node_id.as_str()).collect();
+    let node_count = nodes.into_iter().filter(|id| cluster.nodes.contains_key(*id)).count();
+    format!("{} on {}", mode(status.service), count(node_count, "node"))
+}

@@ -1,0 +1,117 @@
+//! Reads fields of Ethernet frames. Offsets outside of the frame are no error. Pure.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Bytes of an Ethernet header.
+pub const ETHERNET: usize = 14;
+/// Bytes of an IPv6 header.
+pub const IPV6: usize = 40;
+pub const TCP: u8 = 6;
+pub const UDP: u8 = 17;
+/// Bytes of a UDP header.
+pub const UDP_HEADER: usize = 8;
+
+const IPV4_TYPE: [u8; 2] = [0x08, 0x00];
+const IPV6_TYPE: [u8; 2] = [0x86, 0xdd];
+const ARP_TYPE: [u8; 2] = [0x08, 0x06];
+/// Size of the smallest header of IPv4, and of TCP.
+const MIN_HEADER_LEN: usize = 20;
+/// Offset of the sender's address in a frame with an ARP message.
+const ARP_SENDER_OFFSET: usize = ETHERNET + 14;
+
+/// A hardware address.
+pub type Mac = [u8; 6];
+
+/// The bytes `at..at + N` of the frame.
+pub fn field<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
+    frame.get(offset..offset.checked_add(N)?)?.try_into().ok()
+}
+
+/// A 16-bit number in network order; 0 outside of the frame.
+pub fn read_u16(frame: &[u8], offset: usize) -> u16 {
+    field(frame, offset).map_or(0, u16::from_be_bytes)
+}
+
+/// Writes bytes at an offset, which must be inside of the frame.
+pub fn put(frame: &mut [u8], offset: usize, bytes: &[u8]) {
+    if let Some(target) = frame.get_mut(offset..offset + bytes.len()) {
+        target.copy_from_slice(bytes);
+    }
+}
+
+/// The destination and the source address of an Ethernet frame.
+pub fn macs(frame: &[u8]) -> Option<(Mac, Mac)> {
+    Some((field(frame, 0)?, field(frame, 6)?))
+}
+
+/// The source and the destination address of the packet in a frame; none if it is no IP packet.
+pub fn addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
+    match field(frame, 12)? {
+        IPV4_TYPE => {
+            let at = |at| field::<4>(frame, at).map(Ipv4Addr::from).map(IpAddr::V4);
+            Some((at(ETHERNET + 12)?, at(ETHERNET + 16)?))
+        }
+        IPV6_TYPE => {
+            let at = |at| field::<16>(frame, at).map(Ipv6Addr::from).map(IpAddr::V6);
+            Some((at(ETHERNET + 8)?, at(ETHERNET + 24)?))
+        }
+        _ => None,
+    }
+}
+
+/// The IP address that the sender of a frame claims to have: the source of the packet, or the sender of an ARP message.
+pub fn source_ip(frame: &[u8]) -> Option<IpAddr> {
+    match field(frame, 12)? {
+        ARP_TYPE => field::<4>(frame, ARP_SENDER_OFFSET).map(Ipv4Addr::from).map(IpAddr::V4),
+        _ => addresses(frame).map(|(source, _)| source),
+    }
+}
+
+/// Offsets of a TCP segment in a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Segment {
+    /// Whether it is over IPv6.
+    pub v6: bool,
+    /// Where the TCP header begins.
+    pub transport: usize,
+    /// Where the payload begins.
+    pub payload: usize,
+    /// Where the payload ends: short frames are padded.
+    pub end: usize,
+}
+
+impl Segment {
+    /// None for other packets than TCP, for fragments, and for packets with IPv4 options or IPv6 extension headers.
+    pub fn parse(frame: &[u8]) -> Option<Self> {
+        let (v6, transport, end) = match field(frame, 12)? {
+            IPV4_TYPE => {
+                let [first, _, length @ .., _, _, a, b, _, protocol] =
+                    field::<10>(frame, ETHERNET)?;
+                let fragment = u16::from_be_bytes([a, b]) & 0x3fff;
+                if first != 0x45 || fragment != 0 || protocol != TCP {
+                    return None;
+                }
+                let length = usize::from(u16::from_be_bytes(length));
+                (false, ETHERNET + MIN_HEADER_LEN, ETHERNET + length)
+            }
+            IPV6_TYPE => {
+                let [length @ .., next] = field::<3>(frame, ETHERNET + 4)?;
+                if next != TCP {
+                    return None;
+                }
+                let length = usize::from(u16::from_be_bytes(length));
+                (true, ETHERNET + IPV6, ETHERNET + IPV6 + length)
+            }
+            _ => return None,
+        };
+        let [offset] = field::<1>(frame, transport + 12)?;
+        let header = usize::from(offset >> 4) * 4;
+        let payload = transport + header;
+        (header >= MIN_HEADER_LEN && payload <= end && end <= frame.len()).then_some(Self {
+            v6,
+            transport,
+            payload,
+            end,
+        })
+    }
+}

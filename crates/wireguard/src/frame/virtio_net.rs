@@ -1,0 +1,82 @@
+//! The header that a TAP device with offloads puts before each frame: `struct virtio_net_hdr` of
+//! the VIRTIO specification 5.1.6, in the byte order of the machine, without the number of buffers.
+
+/// Size of the header.
+pub const LENGTH: usize = 10;
+/// The checksum at `csum_start + csum_offset` is a partial one.
+pub const NEEDS_CSUM: u8 = 1;
+/// The checksum was verified.
+pub const DATA_VALID: u8 = 2;
+
+const GSO_NONE: u8 = 0;
+const GSO_TCPV4: u8 = 1;
+const GSO_TCPV6: u8 = 4;
+const GSO_UDP_L4: u8 = 5;
+/// Added to a type if the segments have flags for explicit congestion notification.
+const GSO_ECN: u8 = 0x80;
+
+/// The kind of a superframe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Gso {
+    /// A single frame.
+    #[default]
+    None,
+    /// TCP over IPv4.
+    Tcp4,
+    /// TCP over IPv6.
+    Tcp6,
+    /// UDP over IPv4 or IPv6.
+    Udp,
+}
+
+/// The header.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Header {
+    pub flags: u8,
+    pub gso: Gso,
+    /// Size of all headers of the frame, as a hint.
+    pub hdr_len: u16,
+    /// Bytes of payload of each segment but the last.
+    pub gso_size: u16,
+    /// Offset of the transport header.
+    pub csum_start: u16,
+    /// Offset of the checksum in it.
+    pub csum_offset: u16,
+}
+
+impl Header {
+    /// None for kinds that the TAP device was not told to send.
+    pub fn parse(bytes: &[u8; LENGTH]) -> Option<Self> {
+        let [flags, kind, a, b, c, d, e, f, g, h] = *bytes;
+        let gso = match kind & !GSO_ECN {
+            GSO_NONE => Gso::None,
+            GSO_TCPV4 => Gso::Tcp4,
+            GSO_TCPV6 => Gso::Tcp6,
+            GSO_UDP_L4 => Gso::Udp,
+            _ => return None,
+        };
+        let to_u16 = u16::from_ne_bytes;
+        Some(Self {
+            flags,
+            gso,
+            hdr_len: to_u16([a, b]),
+            gso_size: to_u16([c, d]),
+            csum_start: to_u16([e, f]),
+            csum_offset: to_u16([g, h]),
+        })
+    }
+
+    pub fn to_bytes(&self) -> [u8; LENGTH] {
+        let kind = match self.gso {
+            Gso::None => GSO_NONE,
+            Gso::Tcp4 => GSO_TCPV4,
+            Gso::Tcp6 => GSO_TCPV6,
+            Gso::Udp => GSO_UDP_L4,
+        };
+        let [a, b] = self.hdr_len.to_ne_bytes();
+        let [c, d] = self.gso_size.to_ne_bytes();
+        let [e, f] = self.csum_start.to_ne_bytes();
+        let [g, h] = self.csum_offset.to_ne_bytes();
+        [self.flags, kind, a, b, c, d, e, f, g, h]
+    }
+}

@@ -1,0 +1,156 @@
+//! VXLAN over UDP over IPv4 (RFC 7348), as a packet that WireGuard encrypts. A frame may lack its checksum: then the header
+//! says where it belongs, as Linux does it (`remcsumtx` and `remcsumrx` of ip-link(8), after draft-herbert-vxlan-rco).
+
+use std::net::Ipv4Addr;
+
+use crate::frame::checksum::{PartialChecksum, Sum};
+use crate::frame::ethernet::{UDP, field, macs, read_u16};
+
+/// Bytes before the inner frame.
+pub const HEADER_LEN: usize = IPV4_HEADER_LEN + 8 + 8;
+const IPV4_HEADER_LEN: usize = 20;
+/// The flags say only that there is a network identifier.
+const FLAGS: [u8; 4] = [0x08, 0, 0, 0];
+/// The flag in the second byte which says that the receiver has to compute the checksum of the frame.
+const REMOTE_CHECKSUM: u8 = 0x20;
+// The byte after the identifier has half of the offset of the transport header, and whether that is a UDP header.
+const START_MASK: u8 = 0x7f;
+const IS_UDP: u8 = 0x80;
+// Offsets of the checksum in the headers of UDP and TCP.
+const UDP_CHECKSUM: u16 = 6;
+const TCP_CHECKSUM: u16 = 16;
+const TTL: u8 = 64;
+/// Source ports are a hash of the flow, in the range of dynamic ports (RFC 6335).
+const SOURCE_PORT_MIN: u16 = 0xc000;
+
+/// The addresses of two nodes and the port of VXLAN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Endpoints {
+    pub source: Ipv4Addr,
+    pub target: Ipv4Addr,
+    pub port: u16,
+}
+
+/// How frames are encapsulated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encapsulation {
+    pub endpoints: Endpoints,
+    pub vni: u32,
+    /// The hash of the flow.
+    pub flow: u16,
+    /// The checksum that the frames lack; [`can_encode`] must be true for it.
+    pub partial_checksum: Option<PartialChecksum>,
+}
+
+/// What a packet contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inner<'a> {
+    pub vni: u32,
+    pub frame: &'a [u8],
+    pub partial_checksum: Option<PartialChecksum>,
+}
+
+/// Whether the header can say where this checksum belongs.
+pub fn can_encode(PartialChecksum { start, offset }: PartialChecksum) -> bool {
+    start.is_multiple_of(2)
+        && start / 2 <= u16::from(START_MASK)
+        && [UDP_CHECKSUM, TCP_CHECKSUM].contains(&offset)
+}
+
+impl Encapsulation {
+    /// Writes the headers to the first [`HEADER`] bytes of `packet`. The frame follows them.
+    pub fn write(&self, packet: &mut [u8]) {
+        let (total, udp) = (packet.len() as u16, (packet.len() - IPV4_HEADER_LEN) as u16);
+        let mut header = [0; HEADER_LEN];
+        header[0] = 0x45;
+        header[2..4].copy_from_slice(&total.to_be_bytes());
+        header[8] = TTL;
+        header[9] = UDP;
+        header[12..16].copy_from_slice(&self.endpoints.source.octets());
+        header[16..20].copy_from_slice(&self.endpoints.target.octets());
+        let checksum = Sum::default().add_bytes(&header[..IPV4_HEADER_LEN]).finish();
+        header[10..12].copy_from_slice(&checksum);
+        header[20..22].copy_from_slice(&(self.flow | SOURCE_PORT_MIN).to_be_bytes());
+        header[22..24].copy_from_slice(&self.endpoints.port.to_be_bytes());
+        // The checksum of UDP is 0, which means none: WireGuard authenticates the packet.
+        header[24..26].copy_from_slice(&udp.to_be_bytes());
+        header[28..32].copy_from_slice(&FLAGS);
+        header[32..36].copy_from_slice(&(self.vni << 8).to_be_bytes());
+        if let Some(PartialChecksum { start, offset }) = self.partial_checksum {
+            let protocol = if offset == UDP_CHECKSUM { IS_UDP } else { 0 };
+            header[29] = REMOTE_CHECKSUM;
+            header[35] = (start / 2) as u8 & START_MASK | protocol;
+        }
+        packet[..HEADER_LEN].copy_from_slice(&header);
+    }
+}
+
+/// What is in a packet from `endpoints.source` to `endpoints.target`; none for any other packet.
+pub fn decapsulate<'a>(endpoints: &Endpoints, packet: &'a [u8]) -> Option<Inner<'a>> {
+    let [version, ..] = *packet else { return None };
+    let fragment = read_u16(packet, 6) & 0x3fff;
+    let is_expected = version == 0x45
+        && fragment == 0
+        && packet.get(9) == Some(&UDP)
+        && field(packet, 12) == Some(endpoints.source.octets())
+        && field(packet, 16) == Some(endpoints.target.octets())
+        && read_u16(packet, 22) == endpoints.port;
+    // One flag must be set. The others are reserved and ignored.
+    let [flags, extra_flags] = field::<2>(packet, 28)?;
+    if !is_expected || flags & FLAGS[0] == 0 {
+        return None;
+    }
+    let [a, b, c, rco] = field(packet, 32)?;
+    let frame = packet.get(HEADER_LEN..)?;
+    let partial_checksum = (extra_flags & REMOTE_CHECKSUM != 0).then(|| PartialChecksum {
+        start: u16::from(rco & START_MASK) * 2,
+        offset: if rco & IS_UDP != 0 { UDP_CHECKSUM } else { TCP_CHECKSUM },
+    });
+    let inner = Inner { vni: u32::from_be_bytes([0, a, b, c]), frame, partial_checksum };
+    macs(frame).is_some().then_some(inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn endpoints() -> Endpoints {
+        let [source, target] = [1, 2].map(|n| Ipv4Addr::new(192, 0, 2, n));
+        Endpoints { source, target, port: 4789 }
+    }
+
+    /// A packet with a frame of 60 bytes.
+    fn packet(partial_checksum: Option<PartialChecksum>) -> Vec<u8> {
+        let mut packet = vec![7; HEADER_LEN + 60];
+        let endpoints = endpoints();
+        Encapsulation { endpoints, vni: 4097, flow: 11, partial_checksum }.write(&mut packet);
+        packet
+    }
+
+    #[test]
+    fn decapsulation_requires_matching_endpoints() {
+        let packet = packet(None);
+        let inner = Inner { vni: 4097, frame: &[7; 60], partial_checksum: None };
+        assert_eq!(decapsulate(&endpoints(), &packet), Some(inner));
+        assert!(Sum::default().add_bytes(&packet[..IPV4_HEADER_LEN]).is_valid());
+        let other = Endpoints { source: Ipv4Addr::new(192, 0, 2, 3), ..endpoints() };
+        assert_eq!(decapsulate(&other, &packet), None);
+        assert_eq!(decapsulate(&endpoints(), &packet[..HEADER_LEN + 10]), None);
+        assert_eq!(decapsulate(&endpoints(), &[]), None);
+    }
+
+    #[test]
+    fn checksum_location_matches_linux_encoding() {
+        for (start, offset, flags, rco) in [(34, 16, 0x20, 17), (54, 6, 0x20, 0x80 | 27)] {
+            let partial_checksum = PartialChecksum { start, offset };
+            assert!(can_encode(partial_checksum));
+            let packet = packet(Some(partial_checksum));
+            assert_eq!((packet[29], packet[35]), (flags, rco));
+            let inner = decapsulate(&endpoints(), &packet).unwrap();
+            assert_eq!(inner.partial_checksum, Some(partial_checksum));
+        }
+        for (start, offset) in [(35, 16), (256, 16), (34, 2)] {
+            assert!(!can_encode(PartialChecksum { start, offset }));
+        }
+    }
+}

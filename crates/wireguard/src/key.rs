@@ -1,0 +1,138 @@
+//! The keys of WireGuard: a node's private key, which never leaves the node, its public key, and the key that each pair of nodes
+//! derives from the cluster's secret (the preshared key of WireGuard).
+
+use std::fmt;
+
+use blake2::Blake2sMac256;
+use blake2::digest::{FixedOutput, KeyInit, Update};
+use boringtun::x25519;
+use serde::{Deserialize, Serialize};
+use zeroize::{Zeroize, ZeroizeOnDrop};
+
+/// Bytes of every key and secret.
+pub const LENGTH: usize = 32;
+/// Makes shared keys differ from anything else that is derived from the secret.
+const KDF_LABEL: &[u8] = b"swarm overlay tunnel pair 1";
+
+/// A private key. It is erased when dropped, and never printed.
+#[derive(Clone, Zeroize, ZeroizeOnDrop, Serialize, Deserialize)]
+pub struct PrivateKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
+
+/// A public key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PublicKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
+
+/// The key that two nodes share. It is erased when dropped.
+#[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop, Serialize, Deserialize)]
+pub struct SharedKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
+
+impl PrivateKey {
+    /// Makes a key of random bytes.
+    pub fn new(random: [u8; LENGTH]) -> Self {
+        Self(random)
+    }
+
+    /// Its public key.
+    pub fn public(&self) -> PublicKey {
+        PublicKey(x25519::PublicKey::from(&self.secret()).to_bytes())
+    }
+
+    pub(crate) fn secret(&self) -> x25519::StaticSecret {
+        x25519::StaticSecret::from(self.0)
+    }
+}
+
+impl PublicKey {
+    /// None unless there are [`LENGTH`] bytes.
+    pub fn from_slice(bytes: &[u8]) -> Option<Self> {
+        bytes.try_into().ok().map(Self)
+    }
+
+    /// The key's bytes.
+    pub fn bytes(&self) -> &[u8; LENGTH] {
+        &self.0
+    }
+
+    pub(crate) fn point(&self) -> x25519::PublicKey {
+        x25519::PublicKey::from(self.0)
+    }
+}
+
+impl SharedKey {
+    /// Derives the key from the secret. Both nodes get the same one.
+    pub fn derive(secret: &[u8; LENGTH], first: &PublicKey, second: &PublicKey) -> Self {
+        let (low, high) = if first <= second { (first, second) } else { (second, first) };
+        // This cannot fail: the secret has the length of a key of BLAKE2s.
+        let mut mac = Blake2sMac256::new((secret).into());
+        mac.update(KDF_LABEL);
+        mac.update(&low.0);
+        mac.update(&high.0);
+        Self(mac.finalize_fixed().into())
+    }
+
+    pub(crate) fn bytes(&self) -> [u8; LENGTH] {
+        self.0
+    }
+}
+
+impl fmt::Debug for PrivateKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PrivateKey(…)")
+    }
+}
+
+impl fmt::Debug for SharedKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedKey(…)")
+    }
+}
+
+impl fmt::Debug for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// Keys as hexadecimal text.
+mod hex_bytes {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use zeroize::Zeroizing;
+
+    pub fn serialize<S: Serializer>(bytes: &[u8; 32], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&Zeroizing::new(hex::encode(bytes)))
+    }
+
+    pub fn deserialize<'d, D: Deserializer<'d>>(deserializer: D) -> Result<[u8; 32], D::Error> {
+        let encoded = Zeroizing::new(String::deserialize(deserializer)?);
+        let mut bytes = [0; 32];
+        hex::decode_to_slice(encoded.as_bytes(), &mut bytes).map_err(D::Error::custom)?;
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_key_is_symmetric_and_unique() {
+        let [a, b, c] = [1, 2, 3].map(|n| PrivateKey::new([n; LENGTH]).public());
+        let shared = SharedKey::derive(&[9; LENGTH], &a, &b);
+        assert!(shared == SharedKey::derive(&[9; LENGTH], &b, &a));
+        assert!(shared != SharedKey::derive(&[9; LENGTH], &a, &c));
+        assert!(shared != SharedKey::derive(&[8; LENGTH], &a, &b));
+    }
+
+    #[test]
+    fn private_key_is_redacted_in_debug_output() {
+        let output = format!("{:?}", PrivateKey::new([0xab; LENGTH]));
+        assert!(!output.contains("ab") && !output.contains("171"), "{output}");
+    }
+}

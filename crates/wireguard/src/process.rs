@@ -1,0 +1,265 @@
+//! The process `swarmd-wireguard`: its state, and how it handles requests of the daemon. Its threads are the workers, which move
+//! packets, one for timers, one that accepts connections of the daemon, and one for each of these connections. They share a
+//! configuration that never changes: a request replaces it as a whole.
+
+mod listen;
+mod receive;
+mod tap;
+mod timers;
+mod worker;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::net::UdpSocket;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
+
+use self::tap::Tap;
+use self::worker::Workers;
+use crate::counters::DropCounters;
+use crate::mesh::Mesh;
+use crate::network::Network;
+use crate::protocol::{self, NetworkStatus, Request, Status};
+use crate::udp;
+
+/// Locked as long as the process runs, so that there is only one.
+const LOCK_FILE: &str = "lock";
+
+/// Why the process could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum ProcessError {
+    /// Another process serves the directory.
+    #[error("another swarmd-wireguard serves {0}")]
+    AlreadyRunning(String),
+    /// The operating system refused an operation.
+    #[error("{operation}: {source}")]
+    System {
+        /// The operation and its object.
+        operation: String,
+        source: io::Error,
+    },
+}
+
+/// The state of the process, which all threads share.
+pub(crate) struct Process {
+    config: ArcSwap<Config>,
+    taps: ArcSwap<HashMap<u32, Arc<Tap>>>,
+    socket: ArcSwapOption<UdpSocket>,
+    workers: Workers,
+    pub drops: DropCounters,
+    /// Index of the last tunnel.
+    index: Mutex<u32>,
+    // Locked while a request changes something.
+    update_lock: Mutex<()>,
+    stopped: AtomicBool,
+}
+
+/// What the daemon has configured.
+#[derive(Default)]
+pub(crate) struct Config {
+    pub mesh: Arc<Mesh>,
+    pub networks: HashMap<u32, Arc<Network>>,
+}
+
+/// Serves the daemon, whose requests come by a socket in `dir`, until it requests the end. Blocks.
+pub fn run(dir: &Path) -> Result<(), ProcessError> {
+    let system = |operation: &str| {
+        let operation = format!("{operation} {}", dir.display());
+        move |source| ProcessError::System { operation, source }
+    };
+    std::fs::create_dir_all(dir).map_err(system("create"))?;
+    let _lock = lock(dir)?;
+    let listener = listen::listen(dir).map_err(system("listen in"))?;
+    let process = Process::new().map_err(system("prepare the workers of"))?;
+    let process = Arc::new(process);
+    Workers::start(&process).map_err(system("start the workers of"))?;
+    let timer_process = process.clone();
+    spawn("timers", move || timers::run(&timer_process)).map_err(system("start the timers of"))?;
+    listen::serve(dir, listener, &process).map_err(system("listen in"))?;
+    Ok(())
+}
+
+fn lock(dir: &Path) -> Result<File, ProcessError> {
+    let path = dir.join(LOCK_FILE);
+    let result =
+        OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
+    let operation = || format!("lock {}", path.display());
+    let file = result.map_err(|source| ProcessError::System { operation: operation(), source })?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(std::fs::TryLockError::WouldBlock) => {
+            Err(ProcessError::AlreadyRunning(dir.display().to_string()))
+        }
+        Err(std::fs::TryLockError::Error(source)) => {
+            Err(ProcessError::System { operation: operation(), source })
+        }
+    }
+}
+
+pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+}
+
+impl Process {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            config: ArcSwap::default(),
+            taps: ArcSwap::default(),
+            socket: ArcSwapOption::empty(),
+            workers: Workers::new()?,
+            drops: DropCounters::default(),
+            // Random, because other nodes may still send to the tunnels of an earlier process.
+            index: Mutex::new(rand::random()),
+            update_lock: Mutex::new(()),
+            stopped: AtomicBool::new(false),
+        })
+    }
+
+    pub fn config(&self) -> arc_swap::Guard<Arc<Config>> {
+        self.config.load()
+    }
+
+    pub fn tap(&self, vni: u32) -> Option<Arc<Tap>> {
+        self.taps.load().get(&vni).cloned()
+    }
+
+    pub fn socket(&self) -> Option<Arc<UdpSocket>> {
+        self.socket.load_full()
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Relaxed)
+    }
+
+    /// Removes a device that was deleted.
+    fn remove_deleted_tap(&self, tap: &Tap) {
+        let _guard = self.update_lock.lock();
+        self.workers.remove_tap(tap.vni, &tap.file);
+        let current = self.taps.load();
+        if current.get(&tap.vni).is_some_and(|existing| std::ptr::eq(&**existing, tap)) {
+            let mut taps = HashMap::clone(&current);
+            taps.remove(&tap.vni);
+            self.taps.store(Arc::new(taps));
+        }
+    }
+
+    /// Handles a request of the daemon. `file` came with it.
+    pub fn handle(&self, request: Request, file: Option<OwnedFd>) -> Status {
+        let error = match request {
+            Request::Status => None,
+            Request::Mesh(mesh) => self.set_mesh(&mesh).err().map(|e| e.to_string()),
+            Request::Network(table) => {
+                self.set_network(table);
+                None
+            }
+            Request::RemoveNetwork { vni } => {
+                self.remove_network(vni);
+                None
+            }
+            Request::Tap { vni, device } => match file {
+                Some(file) => self.set_tap((vni, device), file).err().map(|e| e.to_string()),
+                None => Some("the request came without the device".to_owned()),
+            },
+            Request::Stop => {
+                self.stopped.store(true, Ordering::Relaxed);
+                let taps = self.taps.swap(Arc::default());
+                taps.values().for_each(|tap| self.workers.remove_tap(tap.vni, &tap.file));
+                self.socket.store(None);
+                None
+            }
+        };
+        Status { error, ..self.status() }
+    }
+
+    fn status(&self) -> Status {
+        let (config, taps) = (self.config(), self.taps.load());
+        let mut networks: BTreeMap<u32, NetworkStatus> = BTreeMap::new();
+        for network in config.networks.values() {
+            networks.entry(network.vni).or_default().digest = network.digest;
+        }
+        for tap in taps.values() {
+            networks.entry(tap.vni).or_default().device = tap.device;
+        }
+        Status {
+            version: protocol::VERSION,
+            mesh: config.mesh.digest,
+            networks,
+            peers: config.mesh.peers().map(|peer| (peer.id.clone(), peer.status())).collect(),
+            dropped: self.drops.read(),
+            error: None,
+        }
+    }
+
+    fn set_mesh(&self, desired: &protocol::Mesh) -> io::Result<()> {
+        let _guard = self.update_lock.lock();
+        let config = self.config.load_full();
+        if self.socket().is_none() || config.mesh.port != desired.port {
+            let with_port = |e: io::Error| {
+                io::Error::new(
+                    e.kind(),
+                    format!("UDP port {} of encrypted networks: {e}", desired.port),
+                )
+            };
+            let socket = Arc::new(udp::bind(desired.port).map_err(with_port)?);
+            self.workers.add_socket(&*socket)?;
+            if let Some(old) = self.socket.swap(Some(socket)) {
+                self.workers.remove_socket(&*old);
+            }
+        }
+        let mut index = self.index.lock();
+        let mesh = config.mesh.reconfigured(desired, || {
+            *index = index.wrapping_add(1);
+            *index
+        });
+        drop(index);
+        let (mesh, networks) = (Arc::new(mesh), config.networks.clone());
+        self.config.store(Arc::new(Config { mesh: mesh.clone(), networks }));
+        mesh.peers().for_each(|peer| timers::start_handshakes(self, peer));
+        Ok(())
+    }
+
+    fn set_network(&self, table: protocol::Network) {
+        let _guard = self.update_lock.lock();
+        let config = self.config.load_full();
+        let mut networks = config.networks.clone();
+        networks.insert(table.vni, Arc::new(Network::new(table)));
+        self.config.store(Arc::new(Config { mesh: config.mesh.clone(), networks }));
+    }
+
+    fn remove_network(&self, vni: u32) {
+        let _guard = self.update_lock.lock();
+        let config = self.config.load_full();
+        let mut networks = config.networks.clone();
+        networks.remove(&vni);
+        self.config.store(Arc::new(Config { mesh: config.mesh.clone(), networks }));
+        let mut taps = HashMap::clone(&self.taps.load());
+        if let Some(tap) = taps.remove(&vni) {
+            self.workers.remove_tap(vni, &tap.file);
+        }
+        self.taps.store(Arc::new(taps));
+    }
+
+    fn set_tap(&self, (vni, device): (u32, u32), file: OwnedFd) -> io::Result<()> {
+        let _guard = self.update_lock.lock();
+        let tap = Arc::new(Tap::new(vni, device, file)?);
+        self.workers.add_tap(vni, &tap.file)?;
+        let mut taps = HashMap::clone(&self.taps.load());
+        let old = taps.insert(vni, tap);
+        self.taps.store(Arc::new(taps));
+        if let Some(old) = old {
+            self.workers.remove_tap(vni, &old.file);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

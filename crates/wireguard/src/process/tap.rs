@@ -1,0 +1,170 @@
+//! The TAP device of a network. Frames that containers send to other nodes are read from it: segmented, encapsulated, encrypted
+//! and sent. Frames of other nodes are written to it.
+
+use std::hash::Hasher;
+use std::io::IoSlice;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+
+use fnv::FnvHasher;
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use rustix::io::{Errno, read, writev};
+
+use super::Process;
+use crate::counters::DropReason;
+use crate::frame::ethernet::{ETHERNET, field, macs};
+use crate::frame::segment::Segmenter;
+use crate::frame::virtio_net::{self, Header};
+use crate::frame::vxlan::{self, Encapsulation, Endpoints};
+use crate::mesh::{OVERHEAD, Peer};
+use crate::udp::{self, GsoBatches};
+
+/// Bytes before a frame that is read, so that the headers of VXLAN fit there, over the device's own header.
+const HEADROOM: usize = vxlan::HEADER_LEN - virtio_net::LENGTH;
+/// Frames of up to this many bytes wait for others of the same turn, to be sent in one call. A larger one ends the turn.
+pub const SMALL_FRAME_SIZE: usize = 1024;
+/// The size of the largest superframe with its headers.
+const MAX_SUPERFRAME_SIZE: usize = virtio_net::LENGTH + ETHERNET + 65_535;
+// The part of a frame that identifies its connection: from the source address of the IPv4 header to the ports after it.
+const FLOW_START: usize = ETHERNET + 12;
+const FLOW_END: usize = ETHERNET + 24;
+
+/// The device.
+#[derive(Debug)]
+pub struct Tap {
+    pub vni: u32,
+    /// Its index in its namespace.
+    pub device: u32,
+    pub file: OwnedFd,
+}
+
+impl Tap {
+    pub fn new(vni: u32, device: u32, file: OwnedFd) -> Result<Self, Errno> {
+        fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::NONBLOCK)?;
+        Ok(Self { vni, device, file })
+    }
+
+    /// Writes a frame that consists of several parts. Returns whether the kernel has taken it.
+    pub fn write(&self, header: &Header, frame: &[&[u8]]) -> bool {
+        let header = header.to_bytes();
+        let parts = std::iter::once(&header[..]).chain(frame.iter().copied());
+        let parts: Vec<IoSlice<'_>> = parts.map(IoSlice::new).collect();
+        writev(&self.file, &parts).is_ok()
+    }
+
+    /// Sends what containers have sent: up to `count` small frames, or one large one. Returns false if the device was deleted.
+    pub fn serve(&self, process: &Process, sender: &mut Sender, count: usize) -> bool {
+        let mut buffer = std::mem::take(&mut sender.buffer);
+        buffer.resize(HEADROOM + MAX_SUPERFRAME_SIZE, 0);
+        let mut exists = true;
+        for _ in 0..count {
+            match read(&self.file, &mut buffer[HEADROOM..]) {
+                Ok(length) => {
+                    let frame = &mut buffer[..HEADROOM + length];
+                    if let Err(reason) = sender.add(process, self.vni, frame) {
+                        process.drops.increment(reason);
+                    }
+                    if length > SMALL_FRAME_SIZE {
+                        break;
+                    }
+                }
+                Err(Errno::AGAIN) => break,
+                Err(Errno::INTR) => {}
+                Err(_) => {
+                    exists = false;
+                    break;
+                }
+            }
+        }
+        sender.flush(process);
+        sender.buffer = buffer;
+        exists
+    }
+}
+
+/// Datagrams that are about to be sent, with buffers that are kept from one call to the next.
+#[derive(Default)]
+pub struct Sender {
+    buffer: Vec<u8>,
+    /// Its first `length` bytes are datagrams.
+    encrypted: Vec<u8>,
+    length: usize,
+    batches: GsoBatches,
+    to: Option<SocketAddr>,
+}
+
+impl Sender {
+    /// Segments, encapsulates and encrypts a frame from the kernel.
+    fn add(&mut self, process: &Process, vni: u32, bytes: &mut [u8]) -> Result<(), DropReason> {
+        let header = field(bytes, HEADROOM).and_then(|header| Header::parse(&header));
+        let header = header.ok_or(DropReason::Malformed)?;
+        let frame = bytes.get(vxlan::HEADER_LEN..).ok_or(DropReason::Malformed)?;
+        let (target, _) = macs(frame).ok_or(DropReason::Malformed)?;
+        let (length, flow) = (frame.len(), flow_hash(frame));
+        let segmenter = Segmenter::new(header, bytes, vxlan::HEADER_LEN);
+        let mut segmenter = segmenter.ok_or(DropReason::Malformed)?;
+        let config = process.config();
+        let network = config.networks.get(&vni).ok_or(DropReason::NoNetwork)?;
+        let node = network.node_by_mac(target).ok_or(DropReason::NoMember)?;
+        let (peer, source) = (config.mesh.peer(node), config.mesh.address);
+        let (Some(peer), Some(source)) = (peer, source) else { return Err(DropReason::NoPeer) };
+        let to = peer.endpoint();
+        if self.to != Some(to) {
+            self.flush(process);
+            self.to = Some(to);
+        }
+        let endpoints = Endpoints { source, target: peer.address, port: config.mesh.vxlan_port };
+        let partial_checksum = segmenter.partial_checksum();
+        let encapsulation = Encapsulation { endpoints, vni, flow, partial_checksum };
+        self.encrypt(&mut segmenter, peer, &encapsulation)?;
+        peer.sent().add(segmenter.count(), length);
+        Ok(())
+    }
+
+    /// Adds the segments to the datagrams.
+    fn encrypt(
+        &mut self,
+        segmenter: &mut Segmenter<'_>,
+        peer: &Peer,
+        encapsulation: &Encapsulation,
+    ) -> Result<(), DropReason> {
+        let tunnel = peer.best_tunnel().ok_or(DropReason::NoPeer)?;
+        let max_datagram_len = vxlan::HEADER_LEN + segmenter.max_len() + OVERHEAD;
+        let needed = self.length + segmenter.count() * max_datagram_len;
+        if self.encrypted.len() < needed {
+            self.encrypted.resize(needed, 0);
+        }
+        let mut session = tunnel.session();
+        while let Some(packet) = segmenter.next_segment() {
+            encapsulation.write(packet);
+            if let Some(datagram) = session.encrypt(packet, &mut self.encrypted[self.length..]) {
+                let length = datagram.len();
+                self.batches.add(self.length, length);
+                self.length += length;
+            }
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, process: &Process) {
+        let target = self.to.zip(process.socket());
+        for batch in self.batches.iter() {
+            let bytes = &self.encrypted[batch.start..batch.end];
+            let target = target.as_ref();
+            if !target.is_some_and(|(to, socket)| udp::send(socket, *to, bytes, batch.size)) {
+                process.drops.increment(DropReason::NotSent);
+            }
+        }
+        self.batches.clear();
+        self.length = 0;
+    }
+}
+
+/// A hash of the addresses and ports of a frame, by which routers distribute packets over several links.
+fn flow_hash(frame: &[u8]) -> u16 {
+    let end = frame.len().min(FLOW_END);
+    let mut hasher = FnvHasher::default();
+    hasher.write(&frame[end.min(FLOW_START)..end]);
+    let hash = hasher.finish();
+    (hash ^ hash >> 32) as u16
+}

@@ -1,0 +1,170 @@
+//! Two nodes on this machine, with sockets in place of TAP devices.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixDatagram;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::*;
+use crate::frame::virtio_net;
+use crate::key::{PrivateKey, SharedKey};
+
+const VNI: u32 = 4097;
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Time after which a frame is sent again: the first ones may be lost until there is a session.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+struct Node {
+    number: u8,
+    process: Arc<Process>,
+}
+
+impl Node {
+    fn new(number: u8, ports: [u16; 2]) -> Self {
+        let process = Arc::new(Process::new().unwrap());
+        Workers::start(&process).unwrap();
+        let other = 3 - number;
+        let [own, peer] = [number, other].map(|n| PrivateKey::new([n; 32]));
+        let [own_public, peer_public] = [&own, &peer].map(PrivateKey::public);
+        let shared_key = SharedKey::derive(&[7; 32], &own_public, &peer_public);
+        let mesh = protocol::Mesh {
+            port: ports[usize::from(number) - 1],
+            address: underlay(number),
+            vxlan_port: 4789,
+            keys: vec![own],
+            peers: vec![protocol::Peer {
+                id: format!("node{other}"),
+                address: underlay(other),
+                port: ports[usize::from(other) - 1],
+                key_pairs: vec![protocol::KeyPair {
+                    local: own_public,
+                    peer: peer_public,
+                    shared_key,
+                }],
+            }],
+        };
+        let member = protocol::Member {
+            node: format!("node{other}"),
+            mac: mac(other),
+            addresses: vec![IpAddr::V4(overlay(other))],
+        };
+        let (gateways, members) = (vec![], vec![member]);
+        let network = protocol::Network { vni: VNI, gateways, transit: false, members };
+        for request in [Request::Mesh(mesh), Request::Network(network)] {
+            assert_eq!(process.handle(request, None).error, None);
+        }
+        Self { number, process }
+    }
+
+    /// Gives the network a device. Returns the end that stands for the containers.
+    fn device(&self, device: u32) -> UnixDatagram {
+        let (container_side, tap_side) = UnixDatagram::pair().unwrap();
+        container_side.set_read_timeout(Some(RETRY_INTERVAL)).unwrap();
+        let request = Request::Tap { vni: VNI, device };
+        let status = self.process.handle(request, Some(OwnedFd::from(tap_side)));
+        assert_eq!((status.error, status.networks[&VNI].device), (None, device));
+        container_side
+    }
+
+    /// A frame to the other node, as the kernel sends it.
+    fn frame(&self, payload: &str) -> Vec<u8> {
+        let other = 3 - self.number;
+        let mut frame = vec![0; virtio_net::LENGTH];
+        frame.extend([mac(other), mac(self.number)].concat());
+        frame.extend([8, 0, 0x45, 0, 0, 20 + payload.len() as u8, 0, 0, 0, 0, 64, 17, 0, 0]);
+        frame.extend(overlay(self.number).octets());
+        frame.extend(overlay(other).octets());
+        frame.extend(payload.as_bytes());
+        frame
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.process.handle(Request::Stop, None);
+    }
+}
+
+fn underlay(node: u8) -> Ipv4Addr {
+    Ipv4Addr::new(127, 0, 0, node)
+}
+
+fn overlay(node: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, 0, node)
+}
+
+fn mac(node: u8) -> [u8; 6] {
+    [2, 0, 0, 0, 0, node]
+}
+
+/// Sends a frame until it arrives.
+fn send_until_received(
+    from: &Node,
+    (local, remote): (&UnixDatagram, &UnixDatagram),
+    payload: &str,
+) {
+    let (frame, start) = (from.frame(payload), Instant::now());
+    let mut buffer = [0; 2000];
+    loop {
+        local.send(&frame).unwrap();
+        match remote.recv(&mut buffer) {
+            Ok(length) if buffer[..length].ends_with(payload.as_bytes()) => return,
+            // An earlier frame was sent twice.
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => panic!("{error}"),
+        }
+        assert!(start.elapsed() < TIMEOUT, "{payload} does not arrive");
+    }
+}
+
+/// Waits until no worker uses the device any more.
+fn wait_closed(device: &UnixDatagram) {
+    let start = Instant::now();
+    while device.send(&[]).is_ok() {
+        assert!(start.elapsed() < TIMEOUT, "the device is still held");
+        std::thread::yield_now();
+    }
+}
+
+fn free_ports() -> [u16; 2] {
+    let sockets = [0, 0].map(|port| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap());
+    sockets.map(|socket| socket.local_addr().unwrap().port())
+}
+
+#[test]
+fn forwards_bidirectionally_and_replaces_device() {
+    let ports = free_ports();
+    let (first, second) = (Node::new(1, ports), Node::new(2, ports));
+    let (local, remote) = (first.device(7), second.device(7));
+    send_until_received(&first, (&local, &remote), "there");
+    send_until_received(&second, (&remote, &local), "and back");
+    let replacement = first.device(8);
+    send_until_received(&first, (&replacement, &remote), "from the new one");
+    send_until_received(&second, (&remote, &replacement), "to the new one");
+    wait_closed(&local);
+    let status = first.process.handle(Request::RemoveNetwork { vni: VNI }, None);
+    assert!(status.networks.is_empty());
+    wait_closed(&replacement);
+}
+
+#[test]
+fn recreates_removed_control_socket() {
+    let dir = tempfile::tempdir().unwrap();
+    let process_dir = dir.path().to_owned();
+    let running = thread::spawn(move || run(&process_dir));
+    let start = Instant::now();
+    let connect = || loop {
+        match crate::client::Client::connect(dir.path()) {
+            Ok(client) => return client,
+            Err(error) => assert!(start.elapsed() < TIMEOUT, "{error}"),
+        }
+        thread::yield_now();
+    };
+    drop(connect());
+    std::fs::remove_file(dir.path().join("control.sock")).unwrap();
+    connect().request(&Request::Stop, None).unwrap();
+    running.join().unwrap().unwrap();
+}

@@ -1,0 +1,64 @@
+//! The timers of tunnels: handshakes, keepalives and the limits for handshakes.
+
+use std::net::UdpSocket;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use super::Process;
+use crate::mesh::{OVERHEAD, Peer};
+use crate::udp;
+
+/// Time between two rounds. boringtun counts whole seconds, so this is exact enough.
+const TICK: Duration = Duration::from_millis(250);
+const TICKS_PER_SECOND: u32 = 4;
+/// Type of the WireGuard message that starts a handshake.
+const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
+
+/// Runs the timers until the process ends.
+pub fn run(process: &Arc<Process>) {
+    let mut ticks = 0u32;
+    while !process.is_stopped() {
+        thread::sleep(TICK);
+        let config = process.config();
+        for peer in config.mesh.peers() {
+            update(process, peer);
+        }
+        ticks = ticks.wrapping_add(1);
+        if ticks.is_multiple_of(TICKS_PER_SECOND) {
+            config.mesh.reset_limits();
+        }
+    }
+}
+
+fn update(process: &Process, peer: &Peer) {
+    let Some(socket) = process.socket() else { return };
+    let mut out = [0; OVERHEAD];
+    for tunnel in &peer.tunnels {
+        if let Some(bytes) = tunnel.session().update_timers(&mut out) {
+            send(&socket, peer, bytes);
+        }
+    }
+}
+
+/// Starts the handshakes of tunnels that have no session yet.
+pub fn start_handshakes(process: &Process, peer: &Peer) {
+    let Some(socket) = process.socket() else { return };
+    let mut out = [0; OVERHEAD];
+    for tunnel in peer.tunnels.iter().filter(|tunnel| !tunnel.is_ready()) {
+        if let Some(bytes) = tunnel.session().start_handshake(&mut out) {
+            send(&socket, peer, bytes);
+        }
+    }
+}
+
+/// Sends a message to the address that the node has sent from last. A handshake is also sent to the address that the managers
+/// know: both nodes may have seen each other through an address translation that is gone. A message that is lost is repeated
+/// later.
+fn send(socket: &UdpSocket, peer: &Peer, bytes: &[u8]) {
+    let (endpoint, configured) = (peer.endpoint(), peer.configured());
+    udp::send(socket, endpoint, bytes, bytes.len());
+    if endpoint != configured && bytes.starts_with(&MESSAGE_HANDSHAKE_INIT) {
+        udp::send(socket, configured, bytes, bytes.len());
+    }
+}

@@ -1,0 +1,199 @@
+//! The UDP socket of all tunnels. Datagrams of the same size are sent in one call (UDP GSO) and received in one (UDP GRO).
+
+use std::io::{self, IoSlice, IoSliceMut};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use std::os::fd::AsRawFd;
+
+use nix::cmsg_space;
+use nix::errno::Errno;
+use nix::sys::socket::{
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg, sendmsg, setsockopt,
+    sockopt,
+};
+
+/// Most datagrams in one call (`UDP_MAX_SEGMENTS` of the oldest kernels).
+const MAX_SEGMENTS: usize = 64;
+/// Most bytes in one call, which is also the most that one UDP datagram holds.
+const MAX_BATCH_BYTES: usize = 65_507;
+/// Bytes of the headers of IPv4 and UDP.
+const UDP_HEADERS: u32 = 20 + 8;
+/// Bytes of the headers of IPv4 and TCP with timestamps.
+const TCP_HEADERS: u32 = 20 + 32;
+/// Bytes of a superframe that the kernel reserves for headers (`MAX_TCP_HEADER`), plus one.
+const KERNEL_HEADROOM: u32 = 321;
+/// Size of the socket's buffers, which hold what a fast link receives in some milliseconds.
+const SOCKET_BUFFER_SIZE: usize = 8 << 20;
+
+/// Size of the largest superframe whose segments can be sent in one call, in a network with this MTU. Larger ones take several
+/// calls.
+pub fn max_gso_size(mtu: u32) -> u32 {
+    let datagram = mtu + crate::VXLAN_OVERHEAD + crate::WIREGUARD_OVERHEAD - UDP_HEADERS;
+    let segments = (MAX_BATCH_BYTES as u32 / datagram).min(MAX_SEGMENTS as u32);
+    segments * (mtu - TCP_HEADERS) + KERNEL_HEADROOM
+}
+
+/// Datagrams that are sent in one call. Each has `size` bytes, and the last one may have fewer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GsoBatch {
+    pub start: usize,
+    pub end: usize,
+    pub size: usize,
+}
+
+/// Groups consecutive datagrams of one buffer into as few calls as possible.
+#[derive(Debug, Default)]
+pub struct GsoBatches {
+    batches: Vec<GsoBatch>,
+    /// Whether the last batch may grow.
+    is_open: bool,
+}
+
+impl GsoBatches {
+    /// Adds the next datagram of the buffer.
+    pub fn add(&mut self, start: usize, length: usize) {
+        let end = start + length;
+        if let Some(batch) = self.batches.last_mut() {
+            let count = (batch.end - batch.start) / batch.size;
+            let fits = count < MAX_SEGMENTS && end - batch.start <= MAX_BATCH_BYTES;
+            if self.is_open && fits && length <= batch.size && batch.end == start {
+                batch.end = end;
+                self.is_open = length == batch.size;
+                return;
+            }
+        }
+        self.batches.push(GsoBatch { start, end, size: length });
+        self.is_open = length > 0;
+    }
+
+    pub fn clear(&mut self) {
+        self.batches.clear();
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &GsoBatch> {
+        self.batches.iter()
+    }
+}
+
+/// Opens the socket on all addresses of the host. The route to another node decides which one is the source.
+pub fn bind(port: u16) -> io::Result<UdpSocket> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    setsockopt(&socket, sockopt::UdpGroSegment, &true)?;
+    let force_result = setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BUFFER_SIZE)
+        .and_then(|()| setsockopt(&socket, sockopt::SndBufForce, &SOCKET_BUFFER_SIZE));
+    if force_result.is_err() {
+        // Without privileges, the system limits the buffers.
+        setsockopt(&socket, sockopt::RcvBuf, &SOCKET_BUFFER_SIZE)?;
+        setsockopt(&socket, sockopt::SndBuf, &SOCKET_BUFFER_SIZE)?;
+    }
+    Ok(socket)
+}
+
+/// Sends datagrams of `size` bytes each, the last of which may be shorter. Sends them one by one if the kernel refuses them as a
+/// batch. Returns whether all were sent.
+pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bool {
+    let SocketAddr::V4(to) = to else { return false };
+    let address = SockaddrIn::from(to);
+    if bytes.len() > size
+        && let Ok(segment) = u16::try_from(size)
+    {
+        let control = [ControlMessage::UdpGsoSegments(&segment)];
+        let parts = [IoSlice::new(bytes)];
+        let flags = MsgFlags::empty();
+        match sendmsg(socket.as_raw_fd(), &parts, &control, flags, Some(&address)) {
+            Ok(_) => return true,
+            Err(Errno::ENOBUFS | Errno::ENETUNREACH | Errno::EHOSTUNREACH) => return false,
+            // The route has a smaller MTU, or the device computes no checksums. Single datagrams can be fragmented.
+            Err(_) => {}
+        }
+    }
+    let mut all_sent = true;
+    for datagram in bytes.chunks(size.max(1)) {
+        all_sent &= socket.send_to(datagram, to).is_ok();
+    }
+    all_sent
+}
+
+/// Datagrams of one sender that were received in one call.
+#[derive(Clone, Copy, Debug)]
+pub struct GroBatch {
+    /// Bytes of all datagrams.
+    pub length: usize,
+    /// Bytes of each datagram but the last, which may be shorter.
+    pub size: usize,
+    pub from: SocketAddr,
+}
+
+/// Receives datagrams into the buffer, if there are any.
+pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBatch>> {
+    let mut control = cmsg_space!(i32);
+    let mut parts = [IoSliceMut::new(buffer)];
+    let flags = MsgFlags::MSG_DONTWAIT;
+    let received = recvmsg::<SockaddrIn>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags);
+    let message = match received {
+        Ok(message) => message,
+        Err(Errno::EAGAIN | Errno::EINTR) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let Some(from) = message.address else { return Ok(None) };
+    let from = SocketAddrV4::new(from.ip(), from.port());
+    let mut size = message.bytes;
+    for part in message.cmsgs()? {
+        if let ControlMessageOwned::UdpGroSegments(segment) = part
+            && let Ok(segment) = usize::try_from(segment)
+        {
+            size = segment;
+        }
+    }
+    Ok(Some(GroBatch { length: message.bytes, size: size.max(1), from: SocketAddr::V4(from) }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn splits_batches_at_short_datagram_and_kernel_limits() {
+        let mut batches = GsoBatches::default();
+        for (start, length) in [(0, 100), (100, 100), (200, 50), (250, 100)] {
+            batches.add(start, length);
+        }
+        let actual: Vec<_> = batches.iter().map(|b| (b.start, b.end, b.size)).collect();
+        assert_eq!(actual, [(0, 250, 100), (250, 350, 100)]);
+        let mut batches = GsoBatches::default();
+        (0..100).for_each(|n| batches.add(n * 1472, 1472));
+        assert!(batches.iter().all(|b| b.end - b.start <= MAX_BATCH_BYTES));
+        let mut small = GsoBatches::default();
+        (0..130).for_each(|n| small.add(n * 10, 10));
+        assert_eq!(small.iter().count(), 3);
+    }
+
+    #[test]
+    fn max_gso_size_fills_exactly_one_batch() {
+        for mtu in [576, 1340, 1390, 8890] {
+            let payload = max_gso_size(mtu) - KERNEL_HEADROOM;
+            let segments = payload.div_ceil(mtu - TCP_HEADERS) as usize;
+            let datagram = mtu as usize + 82;
+            assert!(segments <= MAX_SEGMENTS && segments * datagram <= MAX_BATCH_BYTES, "{mtu}");
+            assert!(
+                segments == MAX_SEGMENTS || (segments + 1) * datagram > MAX_BATCH_BYTES,
+                "{mtu}"
+            );
+        }
+    }
+
+    #[test]
+    fn batched_datagrams_round_trip() {
+        let (from, to) = (bind(0).unwrap(), bind(0).unwrap());
+        let port = to.local_addr().unwrap().port();
+        let bytes: Vec<u8> = (0..2500u32).map(|n| n as u8).collect();
+        let target = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        assert!(send(&from, target, &bytes, 1000));
+        let (mut datagrams, mut buffer) = (Vec::new(), vec![0; 65_536]);
+        while datagrams.len() < 3 {
+            let Some(received) = receive(&to, &mut buffer).unwrap() else { continue };
+            let bytes = &buffer[..received.length];
+            datagrams.extend(bytes.chunks(received.size).map(<[u8]>::to_vec));
+        }
+        assert_eq!(datagrams, bytes.chunks(1000).map(<[u8]>::to_vec).collect::<Vec<_>>());
+    }
+}

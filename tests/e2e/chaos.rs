@@ -1,0 +1,147 @@
+//! A stress test: services are updated again and again while clients on all nodes request all of them, nodes lose their links
+//! and daemons are killed. No request may fail, and in the end the kernel of each node must have what the managers want.
+//!
+//! `cargo xtask chaos` runs it in full size, a test run in a small one. [`load`] makes the requests, and [`kernel_state`]
+//! compares the kernels.
+
+mod kernel_state;
+mod load;
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use support::{Cluster, eventually_within};
+
+use load::{Load, Partition};
+
+const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
+/// How long a node is cut off. The managers take it for lost by then, and start its tasks elsewhere.
+const PARTITION_DURATION: Duration = Duration::from_secs(12);
+/// Pause between two disturbances.
+const FAULT_INTERVAL: Duration = Duration::from_secs(3);
+/// Number of services that are updated at a time.
+const MAX_CONCURRENCY: usize = 4;
+/// How long it may take until all tasks run again.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The size of the test: the variable `name` of the environment, or a default for a test run.
+fn size(name: &str, default: usize) -> usize {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
+#[test]
+fn faults_during_updates_preserve_requests_and_kernel_state() {
+    let services = size("SWARM_CHAOS_SERVICES", 4);
+    let updates = size("SWARM_CHAOS_UPDATES", 8);
+    let cluster = Cluster::with_busybox(3, 1);
+    let names: Vec<String> = (1..=services).map(|n| format!("s{n}")).collect();
+    start(&cluster, &names);
+    let started = Instant::now();
+    let (load, stop) = (Load::new(&cluster, &names), AtomicBool::new(false));
+    let partitions = std::thread::scope(|scope| {
+        load.run(scope, &stop);
+        let injector = scope.spawn(|| inject_faults(&cluster, &stop));
+        update_all(&cluster, &names, updates);
+        stop.store(true, Ordering::Relaxed);
+        injector.join().expect("the disturbances end")
+    });
+    settle(&cluster, &names);
+    let report = load.report(&partitions);
+    let elapsed = started.elapsed();
+    println!(
+        "{elapsed:.0?}: {updates} updates of {services} services, {} cuts: {report}",
+        partitions.len()
+    );
+    kernel_state::check(&cluster, &names);
+    assert!(report.failed.is_empty(), "{report}\n{:#?}", report.failed);
+}
+
+/// Each service has tasks on at least two nodes, and serves its own name.
+fn start(cluster: &Cluster, names: &[String]) {
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("client", "--network net --mode global");
+    let health = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 2s \
+                  --health-start-period 30s --health-start-interval 100ms";
+    for name in names {
+        let page = format!("mkdir /w; echo {name} > /w/index.html; exec httpd -f -p 80 -h /w");
+        let line = format!(
+            "swarmctl service create -d --stop-signal KILL --name {name} --network net \
+             --replicas 3 --update-monitor 1ms {health} busybox sh -c '{page}'"
+        );
+        cluster.shell("m1", &line).ok();
+    }
+    settle(cluster, names);
+}
+
+/// Waits until all tasks run, and no others.
+fn settle(cluster: &Cluster, names: &[String]) {
+    eventually_within(SETTLE_TIMEOUT, "everything runs", || {
+        let format = "{{.Name}} {{.Replicas}}";
+        let output = cluster.ctl("m1", &["service", "ls", "--format", format]);
+        let is_running = |name: &String| output.stdout.lines().any(|l| l == format!("{name} 3/3"));
+        let clients = output.stdout.lines().any(|l| l == "client 4/4");
+        if clients && names.iter().all(is_running) { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+    for name in names {
+        eventually_within(SETTLE_TIMEOUT, "the update is over", || {
+            let format = "{{.UpdateStatus.State}}";
+            let state = cluster.ctl("m1", &["service", "inspect", "-f", format, name]).stdout;
+            if state.contains("updating") { Err(state) } else { Ok(()) }
+        });
+    }
+}
+
+/// Makes this many updates, of a few services at a time.
+fn update_all(cluster: &Cluster, names: &[String], updates: usize) {
+    let round = AtomicUsize::new(0);
+    std::thread::scope(|scope| {
+        for worker in 0..MAX_CONCURRENCY {
+            let round = &round;
+            scope.spawn(move || {
+                let mut assigned = names.iter().skip(worker).step_by(MAX_CONCURRENCY).cycle();
+                while round.fetch_add(1, Ordering::Relaxed) < updates {
+                    assigned.next().into_iter().for_each(|name| force_update(cluster, name));
+                }
+            });
+        }
+    });
+}
+
+/// Replaces all tasks of a service, by whichever manager answers.
+fn force_update(cluster: &Cluster, name: &str) {
+    eventually_within(SETTLE_TIMEOUT, &format!("update {name}"), || {
+        let args = ["service", "update", "--force", "-q", name];
+        // The next manager is tried only if this one failed, as each request would be an update.
+        let mut attempts =
+            ["m1", "m2", "m3"].into_iter().map(|manager| cluster.ctl(manager, &args));
+        if attempts.any(|outcome| outcome.code == Some(0)) {
+            Ok(())
+        } else {
+            Err("no manager has carried it out".into())
+        }
+    });
+}
+
+/// Kills daemons and cuts off nodes, one at a time, until the updates are done.
+fn inject_faults(cluster: &Cluster, stop: &AtomicBool) -> Vec<Partition> {
+    let mut partitions = Vec::new();
+    for round in 0.. {
+        let node = NODES[(round / 2 + 3) % NODES.len()];
+        if round % 2 == 0 {
+            cluster.lab().kill(node).expect("kill");
+            cluster.lab().start(node).expect("start");
+        } else {
+            let started = Instant::now();
+            cluster.lab().cut(node).expect("cut");
+            let isolated = Instant::now();
+            std::thread::sleep(PARTITION_DURATION);
+            cluster.lab().heal(node).expect("heal");
+            partitions.push(Partition { node, started, isolated, healed: Instant::now() });
+        }
+        std::thread::sleep(FAULT_INTERVAL);
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+    }
+    partitions
+}

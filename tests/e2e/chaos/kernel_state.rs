@@ -1,0 +1,132 @@
+//! Compares a network according to the managers with the kernel of each node: names, routes, virtual addresses and their
+//! backends. The kernel is read by tools of the operating system.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use support::{Cluster, eventually};
+
+type Addresses = BTreeSet<String>;
+
+/// The network according to the managers.
+struct ExpectedState {
+    id: String,
+    /// The virtual address of each service, and the addresses of its tasks with their nodes.
+    services: BTreeMap<String, (String, BTreeMap<String, String>)>,
+    /// Addresses of nodes in the network.
+    nodes: BTreeMap<String, String>,
+}
+
+/// Waits until the kernel of every node has what the managers want. Panics with all differences.
+pub fn check(cluster: &Cluster, services: &[String]) {
+    eventually("every node knows what the managers know", || {
+        let expected = ExpectedState::read(cluster);
+        assert!(services.iter().all(|name| expected.services.contains_key(name)), "all are there");
+        let nodes = cluster.lab().nodes().iter().map(|host| host.name.as_str());
+        let mismatches: Vec<String> =
+            nodes.flat_map(|node| expected.differences(cluster, node)).collect();
+        if mismatches.is_empty() { Ok(()) } else { Err(format!("{mismatches:#?}")) }
+    });
+}
+
+impl ExpectedState {
+    fn read(cluster: &Cluster) -> Self {
+        let inspect = cluster.ctl("m1", &["network", "inspect", "-v", "net"]).ok();
+        let inspect: Value = serde_json::from_str(&inspect).expect("JSON");
+        let text = |value: &Value, key: &str| value[key].as_str().unwrap_or_default().to_owned();
+        let pairs = |list: &Value, key: &str, value: &str| -> BTreeMap<String, String> {
+            let all = list.as_array().into_iter().flatten();
+            all.map(|item| (text(item, key), text(item, value))).collect()
+        };
+        let services = inspect[0]["Services"].as_object().expect("services").iter();
+        let services = services.map(|(name, service)| {
+            let tasks = pairs(&service["Tasks"], "EndpointIP", "Node");
+            (name.clone(), (text(service, "VIP"), tasks))
+        });
+        Self {
+            id: text(&inspect[0], "Id"),
+            services: services.collect(),
+            nodes: pairs(&inspect[0]["Peers"], "Name", "Address"),
+        }
+    }
+
+    fn differences(&self, cluster: &Cluster, node: &str) -> Vec<String> {
+        let mut mismatches = Vec::new();
+        let mut compare = |label: String, expected: &Addresses, actual: &Addresses| {
+            if expected != actual {
+                mismatches
+                    .push(format!("{node}: {label}: {actual:?}, the managers say {expected:?}"));
+            }
+        };
+        let client = cluster.container("client", node);
+        let vips = vip_backends(cluster, node, &self.id);
+        for (name, (virtual_address, tasks)) in &self.services {
+            let vip = Addresses::from([virtual_address.clone()]);
+            let tasks: Addresses = tasks.keys().cloned().collect();
+            compare(format!("name {name}"), &vip, &client.resolve(name).unwrap_or_default());
+            let resolved = client.resolve(&format!("tasks.{name}")).unwrap_or_default();
+            compare(format!("name tasks.{name}"), &tasks, &resolved);
+            let backends = vips.get(virtual_address).cloned().unwrap_or_default();
+            compare(format!("backends of {name}"), &tasks, &backends);
+        }
+        let virtual_addresses = self.services.values().map(|(address, _)| address.clone());
+        let vips: Addresses = vips.into_keys().collect();
+        compare("virtual addresses".into(), &virtual_addresses.collect(), &vips);
+        compare("routes".into(), &self.routes(node), &routes(cluster, node, &self.id));
+        mismatches
+    }
+
+    /// Routes as `ADDRESS via GATEWAY` to containers of other nodes, and as `ADDRESS` to those of this node.
+    fn routes(&self, node: &str) -> Addresses {
+        let tasks = self.services.values().flat_map(|(_, tasks)| tasks);
+        let to = |(address, host): (&String, &String)| {
+            if host == node {
+                address.clone()
+            } else {
+                format!("{address} via {}", self.nodes[host])
+            }
+        };
+        let peers = self.nodes.iter().filter(|(host, _)| *host != node);
+        tasks.map(to).chain(peers.map(|(_, address)| address.clone())).collect()
+    }
+}
+
+fn run_in_netns(cluster: &Cluster, node: &str, network: &str, line: &str) -> String {
+    let pin = format!("/run/swarmd/net/net/network/{network}");
+    cluster.on_host(node, &format!("nsenter --net={pin} {line}")).ok()
+}
+
+/// The backends of each virtual address, according to the rules of the kernel.
+fn vip_backends(cluster: &Cluster, node: &str, network: &str) -> BTreeMap<String, Addresses> {
+    let rules = run_in_netns(cluster, node, network, "nft list table ip swarmd");
+    let mut vips: BTreeMap<String, Addresses> = BTreeMap::new();
+    let mut chain = None;
+    for line in rules.lines().map(str::trim) {
+        if let Some(name) = line.strip_prefix("chain ") {
+            chain = name.strip_prefix("vip-").map(|rest| rest.trim_end_matches(" {").to_owned());
+        }
+        let Some(address) = &chain else { continue };
+        let backends = vips.entry(address.clone()).or_default();
+        if let Some((_, to)) = line.split_once("dnat to ") {
+            let fields = to.split([' ', ',']).filter(|field| field.split('.').count() == 4);
+            backends.extend(fields.map(str::to_owned));
+        }
+    }
+    vips
+}
+
+fn routes(cluster: &Cluster, node: &str, network: &str) -> Addresses {
+    let output = run_in_netns(cluster, node, network, "ip -4 route list");
+    let route = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let is_subnet = fields[0].contains('/') || ["default", "unreachable"].contains(&fields[0]);
+        let uplink = fields[0].starts_with("169.254.");
+        let gateway =
+            fields.iter().position(|field| *field == "via").map(|index| fields[index + 1]);
+        (!is_subnet && !uplink).then(|| match gateway {
+            Some(gateway) => format!("{} via {gateway}", fields[0]),
+            None => fields[0].to_owned(),
+        })
+    };
+    output.lines().filter_map(route).collect()
+}

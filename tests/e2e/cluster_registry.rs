@@ -1,0 +1,147 @@
+//! The registry that a cluster runs for itself: managers use it without configuration, and other machines with its login.
+
+use std::fs;
+use std::process::Command;
+
+use support::{Cluster, Outcome, eventually, find_tool};
+use tempfile::TempDir;
+
+/// Joins a host to the cluster of m1 as a manager.
+fn join(cluster: &Cluster, node: &str) {
+    let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
+    let manager = format!("{}:2377", cluster.address("m1"));
+    cluster.ctl(node, &["join", "--token", &token, &manager]).ok();
+}
+
+/// The digest by which a node knows an image in the registry.
+fn digest(cluster: &Cluster, node: &str, image: &str) -> String {
+    let format = "{{json .RepoDigests}}";
+    let output = cluster.ctl(node, &["image", "inspect", "--format", format, image]).ok();
+    let names: Vec<String> = serde_json::from_str(&output).expect(&output);
+    let entry = names.iter().find(|name| name.starts_with("localhost:5000/"));
+    entry.and_then(|name| name.split_once('@')).expect(&output).1.to_owned()
+}
+
+/// Runs skopeo on a host of the lab, which is no client of the node.
+fn skopeo(cluster: &Cluster, args: &[&str]) -> Outcome {
+    let mut command = cluster.lab().command("m1", "skopeo").expect("the host is up");
+    Outcome::run(command.args(args).env("TMPDIR", "/var/tmp"))
+}
+
+#[test]
+fn registry_access_requires_manager_role_or_credentials() {
+    if find_tool("docker-registry").is_none() || find_tool("skopeo").is_none() {
+        return;
+    }
+    let cluster = Cluster::unjoined(3);
+    cluster.ctl("m1", &["init"]).ok();
+    join(&cluster, "m2");
+    let error = cluster.ctl("m1", &["registry", "create", "--replicas", "2"]).failure();
+    assert!(error.contains("--volume"), "{error}");
+    let output =
+        cluster.ctl("m1", &["registry", "create", "--constraint", "node.hostname==m1"]).ok();
+    assert!(output.ends_with("localhost:5000/"), "{output}");
+    let error = cluster.ctl("m1", &["registry", "create"]).failure();
+    assert!(error.contains("the swarm has a registry already"), "{error}");
+
+    cluster.load_busybox("m2");
+    let image = "localhost:5000/tools/busybox:1";
+    cluster.ctl("m2", &["image", "tag", "busybox", image]).ok();
+    cluster.ctl("m2", &["push", image]).ok();
+    join(&cluster, "m3");
+    // Without other nodes' help: it is not named by its digest.
+    eventually("the new node pulls from the registry", || {
+        let pulled = cluster.ctl("m3", &["pull", image]);
+        if pulled.code == Some(0) { Ok(()) } else { Err(pulled.stderr) }
+    });
+    assert_eq!(digest(&cluster, "m3", image), digest(&cluster, "m2", image));
+
+    // Whoever is no node needs the certificate and the login, and sees the same images.
+    let inspect = |field: &str| {
+        cluster.ctl("m1", &["registry", "inspect", "--format", &format!("{{{{.{field}}}}}")]).ok()
+    };
+    let certificates = TempDir::new().expect("a folder");
+    fs::write(certificates.path().join("ca.crt"), inspect("Certificate")).expect("writable");
+    let certificates = certificates.path().display().to_string();
+    let (name, credentials) =
+        (format!("docker://{image}"), format!("swarm:{}", inspect("Password")));
+    let inspect_args = ["inspect", "--format", "{{.Digest}}", &name];
+    let anonymous = skopeo(&cluster, &[&inspect_args[..], &["--cert-dir", &certificates]].concat());
+    assert!(anonymous.stderr.contains("authentication required"), "{anonymous:?}");
+    let untrusted = skopeo(&cluster, &[&inspect_args[..], &["--creds", &credentials]].concat());
+    assert!(untrusted.stderr.contains("certificate"), "{untrusted:?}");
+    let authorized =
+        [&inspect_args[..], &["--cert-dir", &certificates, "--creds", &credentials]].concat();
+    assert_eq!(skopeo(&cluster, &authorized).ok(), digest(&cluster, "m2", image));
+
+    // And what they push has the same digest on the nodes.
+    let copy = "docker://localhost:5000/copied:2";
+    let flags = ["--preserve-digests", "--src-creds", &credentials, "--dest-creds", &credentials];
+    let cert_args =
+        ["--src-cert-dir", &certificates, "--dest-cert-dir", &certificates, &name, copy];
+    skopeo(&cluster, &[&["copy"][..], &flags, &cert_args].concat()).ok();
+    cluster.ctl("m1", &["pull", "localhost:5000/copied:2"]).ok();
+    assert_eq!(digest(&cluster, "m1", "localhost:5000/copied:2"), digest(&cluster, "m2", image));
+
+    cluster.ctl("m1", &["node", "demote", "m2"]).ok();
+    eventually("the demoted manager cannot push", || {
+        let pushed = cluster.ctl("m2", &["push", image]);
+        if pushed.stderr.contains("workers cannot push") { Ok(()) } else { Err(pushed.stderr) }
+    });
+
+    cluster.ctl("m1", &["registry", "rm"]).ok();
+    assert_eq!(cluster.ctl("m1", &["registry", "ls", "-q"]).ok(), "");
+    assert_eq!(cluster.ctl("m1", &["secret", "ls", "-q"]).ok(), "");
+    let error = cluster.ctl("m3", &["pull", "localhost:5000/copied:2"]).failure();
+    assert!(error.contains("localhost:5000"), "{error}");
+}
+
+#[test]
+fn stack_builds_run_with_and_without_registry() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let dir = TempDir::new().expect("a folder");
+    let write = |name: &str, text: &str| {
+        fs::write(dir.path().join(name), text).expect("writable");
+    };
+    write(
+        "Dockerfile",
+        "FROM busybox\nARG SAY\nRUN echo \"$SAY\" > /said\nCMD cat /said; sleep 1000\n",
+    );
+    let file = |message: &str| {
+        let service = format!("build: {{context: ., args: {{SAY: {message}}}}}");
+        format!("services:\n  web:\n    {service}\n    init: true\n    deploy: {{mode: global}}\n")
+    };
+    let deploy = || {
+        let file = dir.path().join("compose.yaml").display().to_string();
+        cluster.ctl("m1", &["stack", "deploy", "-c", &file, "shop"]).ok()
+    };
+    let image = || {
+        let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
+        cluster.ctl("m1", &["service", "inspect", "--format", format, "shop_web"]).ok()
+    };
+    write("compose.yaml", &file("first"));
+    let output = deploy();
+    assert!(output.contains("Building image shop-web"), "{output}");
+    assert!(image().starts_with("shop-web:latest@sha256:"), "{}", image());
+    cluster.wait_running("m1", "shop_web", 2);
+    cluster.wait_logged("m1", "shop_web", "first");
+    let output = deploy();
+    assert!(output.contains("Service shop_web is unchanged"), "{output}");
+
+    if find_tool("docker-registry").is_none() {
+        return;
+    }
+    cluster.ctl("m1", &["registry", "create", "--port", "5001"]).ok();
+    write("compose.yaml", &file("second"));
+    deploy();
+    assert!(image().starts_with("localhost:5001/shop-web:latest@sha256:"), "{}", image());
+    cluster.wait_running("m1", "shop_web", 2);
+    cluster.wait_logged("m1", "shop_web", "second");
+
+    let path = dir.path().display().to_string();
+    let build = ["build", "--push", "-t", "tools/said:1", "--build-arg", "SAY=x", &path];
+    let mut command: Command = cluster.ctl_command("m1", &build);
+    let output = Outcome::run(&mut command).ok();
+    assert!(output.contains("localhost:5001/tools/said"), "{output}");
+    cluster.ctl("m1", &["pull", "localhost:5001/tools/said:1"]).ok();
+}

@@ -1,0 +1,71 @@
+//! Files of daemons are damaged while these are down. Everything that does not need the files goes on, and the log names them.
+
+use std::time::Duration;
+
+use support::{Cluster, eventually};
+
+/// Shell commands that damage a file: they empty it, truncate it or delete it.
+const CORRUPTIONS: [&str; 3] = [": > $F", "truncate -s $(($(stat -c %s $F) / 2)) $F", "rm $F"];
+/// Files in the daemon's state folder.
+const FILES: &str = "cluster/node.json cluster/agent/networks cluster/agent/tasks/*.task";
+const IDENTITY: &str = "cluster/certificates/swarm-node.pem";
+
+fn log(cluster: &Cluster, node: &str) -> String {
+    let path = cluster.lab().log(node).expect("a host");
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
+fn run_in_state_dir(cluster: &Cluster, node: &str, line: &str) {
+    let dir = cluster.state_dir(node).display().to_string();
+    cluster.on_host(node, &format!("cd {dir} && {line}")).ok();
+}
+
+fn run_on_worker(cluster: &Cluster, name: &str) {
+    let constraint = ["--constraint", "node.hostname==w1"];
+    let rest = ["--name", name, "busybox", "sleep", "1000"];
+    cluster.create("m1", &[&constraint[..], &rest].concat());
+    cluster.wait_running("m1", name, 1);
+}
+
+#[test]
+fn daemon_starts_with_corrupted_state_files() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.load_busybox("w1");
+    run_on_worker(&cluster, "first");
+    for (name, corruption) in ["emptied", "cut", "gone"].iter().zip(CORRUPTIONS) {
+        cluster.lab().kill("w1").expect("kill");
+        run_in_state_dir(&cluster, "w1", &format!("for F in {FILES}; do {corruption}; done"));
+        cluster.lab().start("w1").expect("start");
+        cluster.lab().wait_ready("w1", Duration::from_secs(60)).expect("it answers");
+        run_on_worker(&cluster, name);
+    }
+    cluster.wait_running("m1", "first", 1);
+    let log = log(&cluster, "w1");
+    for file in ["node.json", ".task"] {
+        let mentions_file = |line: &str| line.contains(" WARN ") && line.contains(file);
+        assert!(log.lines().any(mentions_file), "{file}: {log}");
+    }
+}
+
+#[test]
+fn manager_without_identity_reports_fix_and_keeps_store() {
+    let cluster = Cluster::new(1, 0);
+    cluster.lab().kill("m1").expect("kill");
+    run_in_state_dir(&cluster, "m1", &format!("mv {IDENTITY} kept"));
+    // The daemon ends at once.
+    let _ = cluster.lab().start("m1");
+    eventually("it says what is missing, and what to do", || {
+        let log = log(&cluster, "m1");
+        let logged = log.contains("its identity is missing") && log.contains("join again");
+        if logged { Ok(()) } else { Err(log) }
+    });
+    // It says so a moment before it has ended.
+    let _ = cluster.lab().kill("m1");
+    run_in_state_dir(&cluster, "m1", &format!("mv kept {IDENTITY}"));
+    cluster.lab().start("m1").expect("start");
+    cluster.lab().wait_ready("m1", Duration::from_secs(60)).expect("it answers");
+    eventually("it leads as before", || {
+        let output = cluster.ctl("m1", &["node", "ls"]);
+        if output.stdout.contains("Leader") { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}

@@ -1,0 +1,51 @@
+//! Compares answers of Docker's API with those of a real engine to the same requests about the same small swarm, which are in
+//! `tests/docker-engine`. `cargo run --example record_docker` records them again.
+
+use serde::Deserialize;
+use serde_json::Value;
+use support::Cluster;
+use support::docker::{Docker, scenario, shape};
+
+const SCENARIO: &str = include_str!("../docker-engine/scenario.jsonl");
+const RECORDED: &str = include_str!("../docker-engine/recorded.jsonl");
+const DIFFERENCES: &str = include_str!("../docker-engine/differences.md");
+
+/// One recorded request with its answer.
+#[derive(Debug, Deserialize)]
+struct Recorded {
+    get: String,
+    status: u16,
+    shape: Value,
+}
+
+/// A row of the table of known differences: the beginning of a request, and what differs in its answer.
+fn intended_differences() -> Vec<(&'static str, &'static str)> {
+    let rows = DIFFERENCES.lines().filter_map(|line| line.strip_prefix("| `"));
+    rows.filter_map(|row| {
+        let (request, rest) = row.split_once("` | `")?;
+        Some((request, rest.split_once("` | ")?.0))
+    })
+    .collect()
+}
+
+#[test]
+fn response_shapes_match_docker_engine() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let responses = scenario::run(&Docker::new(&cluster.docker_socket("m1")), SCENARIO);
+    let (intended, mut mismatches) = (intended_differences(), Vec::new());
+    for (line, (request, response)) in RECORDED.lines().zip(responses) {
+        let recorded: Recorded = serde_json::from_str(line).expect("a recorded answer");
+        assert_eq!(recorded.get, request, "the scenario has changed: record it anew");
+        let mut diffs = shape::differences(&recorded.shape, &shape::shape(&response.body));
+        if response.status != recorded.status {
+            diffs = vec![format!("status {} instead of {}", response.status, recorded.status)];
+        }
+        let is_intended = |difference: &String| {
+            let mut rows = intended.iter();
+            rows.any(|(start, part)| request.starts_with(start) && difference.contains(part))
+        };
+        diffs.retain(|difference| !is_intended(difference));
+        mismatches.extend(diffs.into_iter().map(|difference| format!("{request}: {difference}")));
+    }
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+}

@@ -1,0 +1,158 @@
+//! Docker's API over TCP, as the `docker` command uses it with the files of a client.
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, SystemTime};
+
+use support::{Cluster, Outcome, eventually, find_tool};
+use swarm_api::ClientRole;
+use swarm_ca::{Identity, Root, new_csr};
+use tempfile::TempDir;
+
+const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
+
+/// Clients of a cluster, each with a folder for its files.
+struct Clients {
+    cluster: Cluster,
+    docker: PathBuf,
+    dir: TempDir,
+}
+
+impl Clients {
+    /// None if there is no `docker` command.
+    fn new(managers: u8, workers: u8) -> Option<Self> {
+        let docker = find_tool("docker")?;
+        let cluster = Cluster::with_flags(managers, workers, FLAGS);
+        Some(Self { cluster, docker, dir: TempDir::new().expect("a folder") })
+    }
+
+    fn create(&self, name: &str, flags: &str) {
+        let line = format!("swarmctl client create {flags} --output {name} {name}");
+        let mut command = self.cluster.shell_command("m1", &line);
+        Outcome::run(command.current_dir(self.dir.path())).ok();
+    }
+
+    /// Writes the files of a client that no manager has made. It knows the nodes by the root of the client `like`.
+    fn forge(&self, name: &str, template: &str, certificate: &str, key: &str) {
+        let client_dir = self.dir.path().join(name);
+        std::fs::create_dir(&client_dir).expect("a new folder");
+        let root = self.dir.path().join(template).join("ca.pem");
+        std::fs::copy(root, client_dir.join("ca.pem")).expect("its root");
+        std::fs::write(client_dir.join("cert.pem"), certificate).expect("writable");
+        std::fs::write(client_dir.join("key.pem"), key).expect("writable");
+    }
+
+    /// `docker LINE` on `node`, as this client.
+    fn command(&self, node: &str, name: &str, line: &str) -> Command {
+        let mut command = Command::new(&self.docker);
+        command
+            .args(line.split(' '))
+            .env("DOCKER_CONFIG", self.dir.path())
+            .env("DOCKER_HOST", format!("tcp://{}:2376", self.cluster.address(node)))
+            .env("DOCKER_TLS_VERIFY", "1")
+            .env("DOCKER_CERT_PATH", self.dir.path().join(name));
+        command
+    }
+
+    fn docker(&self, node: &str, name: &str, line: &str) -> Outcome {
+        Outcome::run(&mut self.command(node, name, line))
+    }
+
+    /// Waits until the client gets an answer: a node needs a moment for its certificate.
+    fn wait_served(&self, node: &str, name: &str) {
+        eventually(&format!("{node} serves {name}"), || {
+            let outcome = self.docker(node, name, "ps");
+            if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+        });
+    }
+
+    fn wait_rejected(&self, node: &str, name: &str, reason: &str) {
+        eventually(&format!("{node} refuses {name}"), || {
+            let outcome = self.docker(node, name, "ps");
+            let is_rejected = outcome.code != Some(0) && outcome.stderr.contains(reason);
+            if is_rejected { Ok(()) } else { Err(format!("{outcome:?}")) }
+        });
+    }
+}
+
+/// A command that is killed if the test fails.
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn tcp_api_serves_client_until_it_is_removed() {
+    let Some(clients) = Clients::new(1, 1) else { return };
+    clients.create("admin", "--role admin");
+    clients.create("viewer", "--role viewer");
+    for node in ["m1", "w1"] {
+        clients.wait_served(node, "admin");
+    }
+    clients.docker("m1", "admin", "service create -d --name web busybox sleep 1000").ok();
+    let names = clients.docker("m1", "viewer", "service ls --format {{.Name}}").ok();
+    assert_eq!(names, "web");
+    let outcome = clients.docker("m1", "viewer", "service rm web");
+    assert!(outcome.stderr.contains("read-only"), "{outcome:?}");
+
+    // A connection that is open ends with its client.
+    let mut listen = clients.command("m1", "admin", "events --since 1h");
+    let mut events = KillOnDrop(listen.stdout(Stdio::piped()).spawn().expect("it starts"));
+    let mut first = String::new();
+    let output = events.0.stdout.take().expect("piped");
+    BufReader::new(output).read_line(&mut first).expect("an event");
+    assert!(!first.is_empty());
+    clients.cluster.ctl("m1", &["client", "rm", "admin"]).ok();
+    eventually("its events end", || match events.0.try_wait() {
+        Ok(Some(_)) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    for node in ["m1", "w1"] {
+        clients.wait_rejected(node, "admin", "revoked certificate");
+    }
+    clients.docker("m1", "viewer", "node ls").ok();
+}
+
+#[test]
+fn rejects_unauthorized_certificates_with_reason() {
+    let Some(clients) = Clients::new(1, 0) else { return };
+    clients.create("viewer", "--role viewer");
+    clients.wait_served("m1", "viewer");
+    clients.create("late", "--role admin --expires 1s");
+    clients.wait_rejected("m1", "late", "expired certificate");
+
+    let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
+    let foreign_ca = Root::generate("c1", now).expect("a root");
+    let (key, csr) = new_csr().expect("a key");
+    let forged = foreign_ca.issue_client_cert(&csr, "admin", ClientRole::Admin, "c1", hour, now);
+    clients.forge("stranger", "viewer", &forged.expect("a certificate"), &key);
+    clients.wait_rejected("m1", "stranger", "unknown certificate authority");
+
+    let dir = clients.cluster.state_dir("m1").join("cluster/certificates");
+    let node = Identity::load(&dir).expect("readable").expect("there is one");
+    clients.forge("node", "viewer", &node.certificate_pem, &node.key_pem);
+    clients.wait_rejected("m1", "node", "access denied");
+
+    let mut plain = clients.command("m1", "viewer", "ps");
+    let outcome =
+        Outcome::run(plain.env_remove("DOCKER_TLS_VERIFY").env_remove("DOCKER_CERT_PATH"));
+    assert!(outcome.stderr.contains("HTTP request to an HTTPS server"), "{outcome:?}");
+}
+
+#[test]
+fn client_keeps_working_after_root_ca_rotation() {
+    let Some(clients) = Clients::new(1, 0) else { return };
+    clients.create("admin", "--role admin");
+    clients.wait_served("m1", "admin");
+    for _ in 0..2 {
+        let rotated = clients.cluster.ctl("m1", &["ca", "--rotate", "--quiet"]);
+        assert!(rotated.stderr.contains("still trust the former root"), "{rotated:?}");
+        rotated.ok();
+        clients.wait_served("m1", "admin");
+    }
+}

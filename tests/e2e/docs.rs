@@ -1,0 +1,190 @@
+//! The commands in the README and in the guide work: every line that begins with `$ ` is run.
+//!
+//! Each page has a cluster of its own. The commands of the first page make it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use support::{Cluster, Outcome, binary, workspace};
+use swarm_lab::Labs;
+use tempfile::TempDir;
+
+use crate::demo;
+
+const FIRST_PAGE: &str = "docs/guide/first-cluster.md";
+/// Marks a file in the guide: its name is in the first line of a yaml block.
+const FILE_NAME_PREFIX: &str = "# ";
+
+fn read(page: &str) -> String {
+    std::fs::read_to_string(workspace().join(page)).expect("the page")
+}
+
+/// The code blocks in a language, such as `console`.
+fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+    let fence = format!("```{language}\n");
+    let sections = text.split(&fence).skip(1);
+    sections.map(|rest| rest.split("\n```").next().expect("the block's text")).collect()
+}
+
+/// The commands in `console` blocks, which begin with `$ `.
+fn commands(text: &str) -> Vec<&str> {
+    let lines = blocks(text, "console").into_iter().flat_map(str::lines);
+    lines.filter_map(|line| line.strip_prefix("$ ")).collect()
+}
+
+/// Joins commands to one script, as they may depend on each other. It prints each command, and ends when one fails.
+fn script(dir: &Path, commands: &[&str]) -> PathBuf {
+    let mut text = "set -o pipefail\nexec 2>&1\n".to_owned();
+    for command in commands {
+        text += &format!("echo; cat <<'EOF'\n$ {command}\nEOF\n{command} || exit\n");
+    }
+    let path = dir.join("page.sh");
+    std::fs::write(&path, text).expect("a script");
+    path
+}
+
+/// Runs the commands of a page in a cluster, in a folder with only the files of the page. Returns their output.
+fn run(page: &str, cluster: &Cluster) -> String {
+    let text = read(page);
+    let commands = commands(&text);
+    assert!(!commands.is_empty(), "{page}");
+    let dir = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder");
+    for file in blocks(&text, "yaml") {
+        let first = file.lines().next().and_then(|line| line.strip_prefix(FILE_NAME_PREFIX));
+        let name = first.unwrap_or_else(|| panic!("{page}: the file has no name: {file}"));
+        std::fs::write(dir.path().join(name), file).expect("a file");
+    }
+    let line = format!("exec bash {}", script(dir.path(), &commands).display());
+    let mut shell = cluster.shell_command("m1", &line);
+    // The user's own contexts stay as they are.
+    shell.current_dir(dir.path()).env("SWARM_CONFIG", dir.path().join("config"));
+    Outcome::run(&mut shell).ok()
+}
+
+/// Removes the lab of the first page if that has failed.
+struct LabGuard {
+    root: TempDir,
+}
+
+const LAB_NAME: &str = "tour";
+
+impl Drop for LabGuard {
+    fn drop(&mut self) {
+        let labs = Labs::with_root(self.root.path());
+        if labs.open(LAB_NAME).is_ok()
+            && let Err(error) = labs.remove(LAB_NAME, &|_| {})
+        {
+            eprintln!("lab {LAB_NAME}: {error}");
+        }
+    }
+}
+
+#[test]
+fn first_cluster_guide_creates_and_removes_lab() {
+    let text = read(FIRST_PAGE);
+    let commands = commands(&text);
+    assert_eq!(commands.last(), Some(&"swarmctl lab down"), "it takes down what it made");
+    let guard =
+        LabGuard { root: TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder") };
+    let scripts = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder");
+    let swarmctl = binary("swarmctl");
+    let bin_dir = swarmctl.parent().expect("binaries are in a folder").display();
+    let path = std::env::var("PATH").unwrap_or_default();
+    let mut shell = Command::new("bash");
+    shell
+        .arg(script(scripts.path(), &commands))
+        .current_dir(workspace())
+        .env("PATH", format!("{bin_dir}:{path}"))
+        .env("SWARM_LAB_ROOT", guard.root.path())
+        .env("SWARM_LAB", LAB_NAME);
+    let output = Outcome::run(&mut shell).ok();
+    for expected in ["m3         Ready", "picky.1", "hello scaled to 5", "verify: Service"] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+    assert!(Labs::with_root(guard.root.path()).open(LAB_NAME).is_err(), "nothing is left");
+}
+
+#[test]
+fn readme_commands_succeed() {
+    run("README.md", &demo::deploy_demo());
+}
+
+#[test]
+fn services_guide_commands_succeed() {
+    run("docs/guide/services.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn placement_guide_commands_succeed() {
+    run("docs/guide/placement.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn networks_guide_commands_succeed() {
+    run("docs/guide/networks.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn stacks_guide_commands_succeed() {
+    run("docs/guide/stacks.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn images_guide_commands_succeed() {
+    run("docs/guide/images.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn docker_api_guide_commands_succeed() {
+    run("docs/guide/docker-api.md", &Cluster::with_busybox(1, 0));
+}
+
+#[test]
+fn remote_guide_commands_succeed() {
+    let cluster = Cluster::with_busybox(1, 0);
+    run("docs/guide/remote.md", &cluster);
+    // Audit events are committed in batches, at most once per second.
+    support::eventually("the new client is in the audit log", || {
+        let events = cluster.ctl("m1", &["audit"]).ok();
+        if events.contains("create_api_client") { Ok(()) } else { Err(events) }
+    });
+}
+
+#[test]
+fn monitoring_guide_commands_succeed() {
+    run("docs/guide/monitoring.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn security_guide_commands_succeed() {
+    run("docs/guide/security.md", &Cluster::with_busybox(1, 1));
+}
+
+#[test]
+fn troubleshooting_guide_commands_succeed() {
+    let output = run("docs/guide/troubleshooting.md", &Cluster::with_busybox(3, 1));
+    assert!(output.contains("Recover cluster"), "{output}");
+}
+
+#[test]
+fn every_page_with_commands_has_test() {
+    let source = include_str!("docs.rs");
+    for entry in std::fs::read_dir(workspace().join("docs/guide")).expect("the guide").flatten() {
+        let page = format!("docs/guide/{}", entry.file_name().display());
+        let has_no_commands = commands(&read(&page)).is_empty();
+        assert!(has_no_commands || source.contains(&format!("\"{page}\"")), "no test runs {page}");
+    }
+}
+
+#[test]
+fn command_line_guide_commands_succeed() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.create_idle("web", "-p 8080:80");
+    cluster.create_idle("shop_web", "--label com.docker.stack.namespace=shop");
+    run("docs/guide/command-line.md", &cluster);
+}
+
+#[test]
+fn containers_guide_commands_succeed() {
+    run("docs/guide/containers.md", &Cluster::with_busybox(1, 1));
+}

@@ -1,0 +1,280 @@
+//! Name resolution in containers.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use support::{Cluster, Container, eventually};
+use swarm_dns::stub::SERVER;
+
+use crate::network::page;
+
+fn task_addresses(cluster: &Cluster, service: &str) -> BTreeSet<String> {
+    cluster.service_containers(service).iter().map(Container::address).collect()
+}
+
+/// Waits until a name has exactly these addresses.
+fn wait_resolved(container: &Container, name: &str, expected: &BTreeSet<String>) {
+    eventually(&format!("{name} is {expected:?}"), || {
+        let resolved = container.resolve(name)?;
+        if resolved == *expected { Ok(()) } else { Err(format!("{resolved:?}")) }
+    });
+}
+
+#[test]
+fn resolves_services_tasks_and_aliases_on_shared_networks() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("web", "--network name=net,alias=www --replicas 3");
+    cluster.create_idle("client", "--network net --mode global");
+    cluster.wait_running("m1", "web", 3);
+    cluster.wait_running("m1", "client", 2);
+    let tasks = task_addresses(&cluster, "web");
+    assert_eq!(tasks.len(), 3);
+    for node in ["m1", "w1"] {
+        let client = cluster.container("client", node);
+        wait_resolved(&client, "tasks.web", &tasks);
+        let service = client.resolve("web").unwrap();
+        assert_eq!(service.len(), 1);
+        assert!(service.is_disjoint(&tasks), "one address of its own: {service:?}");
+        for name in ["www", "web.net", "WEB", "www.net"] {
+            assert_eq!(client.resolve(name).as_ref(), Ok(&service), "{name} on {node}");
+        }
+        for name in ["tasks.web.net", "tasks.www"] {
+            assert_eq!(client.resolve(name).as_ref(), Ok(&tasks), "{name} on {node}");
+        }
+        for task in cluster.service_containers("web") {
+            let task_address = BTreeSet::from([task.address()]);
+            assert_eq!(client.resolve(&task.task).as_ref(), Ok(&task_address), "{}", task.task);
+        }
+        let pointer = client.run(&format!("nslookup {}", tasks.first().unwrap())).ok();
+        assert!(pointer.contains("name = web."), "{pointer}");
+    }
+    let resolv = cluster.container("client", "m1").run("cat /etc/resolv.conf").ok();
+    assert!(resolv.starts_with("nameserver 127.0.0.11"), "{resolv}");
+}
+
+#[test]
+fn dns_records_track_task_changes() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("web", "--network net --replicas 1 --update-monitor 1ms");
+    cluster.create_idle("client", "--network net --constraint node.hostname==m1");
+    cluster.wait_running("m1", "web", 1);
+    cluster.wait_running("m1", "client", 1);
+    let client = cluster.container("client", "m1");
+    let service = client.resolve("web").unwrap();
+    for replicas in [4, 2] {
+        cluster.shell("m1", &format!("swarmctl service scale web={replicas}")).ok();
+        eventually("as many containers as replicas", || {
+            let now = cluster.service_containers("web").len();
+            if now == replicas { Ok(()) } else { Err(format!("{now}")) }
+        });
+        wait_resolved(&client, "tasks.web", &task_addresses(&cluster, "web"));
+    }
+    assert_eq!(client.resolve("web"), Ok(service), "the service's address stays");
+    cluster.shell("m1", "swarmctl service rm web").ok();
+    eventually("the name is gone", || match client.resolve("web") {
+        Ok(resolved) => Err(format!("{resolved:?}")),
+        Err(_) => Ok(()),
+    });
+}
+
+#[test]
+fn dnsrr_service_resolves_to_task_addresses() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("web", "--network net --replicas 3 --endpoint-mode dnsrr");
+    cluster.create_idle("client", "--network net --constraint node.hostname==m1");
+    cluster.wait_running("m1", "web", 3);
+    cluster.wait_running("m1", "client", 1);
+    let client = cluster.container("client", "m1");
+    let tasks = task_addresses(&cluster, "web");
+    wait_resolved(&client, "web", &tasks);
+    wait_resolved(&client, "tasks.web", &tasks);
+    let published = "swarmctl service create -d --name p --endpoint-mode dnsrr --publish 8080:80 \
+                     busybox sleep 1";
+    let error = cluster.shell("m1", published).failure();
+    assert!(error.contains("dnsrr") || error.contains("ingress"), "{error}");
+}
+
+#[test]
+fn unknown_and_foreign_names_fail_fast() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.shell("m1", "swarmctl network create net && swarmctl network create other").ok();
+    cluster.create_idle("hidden", "--network other");
+    cluster.create_idle("plain", "");
+    cluster.create_idle("client", "--network net");
+    for service in ["hidden", "plain", "client"] {
+        cluster.wait_running("m1", service, 1);
+    }
+    let client = cluster.container("client", "m1");
+    for name in ["nosuch", "hidden", "tasks.hidden", "hidden.other", "plain", "www.example.com"] {
+        let start = Instant::now();
+        let error = client.resolve(name).expect_err(name);
+        assert!(error.contains("NXDOMAIN") || error.contains("SERVFAIL"), "{error}");
+        assert!(start.elapsed() < Duration::from_secs(2), "{name} took {:?}", start.elapsed());
+    }
+    let addresses = client.resolve("client").unwrap();
+    assert_eq!(addresses.len(), 1, "its own name is known everywhere it is");
+}
+
+#[test]
+fn unhealthy_task_resolves_but_receives_no_traffic() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("client", "--network net");
+    let flags = "--network net --replicas 2 --health-interval 200ms --health-start-period 60s \
+                 --health-cmd 'test -e /tmp/ready'";
+    cluster.create_web("web", flags);
+    cluster.wait_running("m1", "client", 1);
+    let client = cluster.container("client", "m1");
+    let tasks = eventually("both have started", || match task_addresses(&cluster, "web") {
+        tasks if tasks.len() == 2 => Ok(tasks),
+        tasks => Err(format!("{tasks:?}")),
+    });
+    wait_resolved(&client, "tasks.web", &tasks);
+    let service = client.resolve("web").unwrap().pop_first().unwrap();
+    let web = &cluster.service_containers("web")[0];
+    web.run("touch /tmp/ready").ok();
+    cluster.wait_running("m1", "web", 1);
+    let hostname = web.run("hostname").ok();
+    eventually("only the healthy one answers", || {
+        let pages: BTreeSet<_> = (0..6).filter_map(|_| page(&client, &service).ok()).collect();
+        if pages == BTreeSet::from([hostname.clone()]) { Ok(()) } else { Err(format!("{pages:?}")) }
+    });
+}
+
+#[test]
+fn services_with_mutual_health_checks_start() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    for (name, other) in [("one", "two"), ("two", "one")] {
+        let address = format!("nslookup -type=a {other} | sed -n \"s/^Address: //p\"");
+        let check = format!("nc -w 1 $({address}) 80 </dev/null");
+        let health = "--health-interval 200ms --health-retries 20 --health-start-period 5s";
+        cluster.create_web(name, &format!("--network net {health} --health-cmd '{check}'"));
+    }
+    for service in ["one", "two"] {
+        cluster.wait_running("m1", service, 1);
+    }
+}
+
+#[test]
+fn stacks_on_shared_network_prefer_own_services() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.shell("m1", "swarmctl network create shared").ok();
+    let file = "services:\n  api:\n    image: busybox\n    command: sleep 1000\n\
+                \x20   stop_signal: KILL\n    networks: [shared]\n\
+                networks: {shared: {external: true}}\n";
+    for stack in ["zed", "zoe"] {
+        let line = format!("printf '%s' '{file}' | swarmctl stack deploy -c - {stack}");
+        cluster.shell("m1", &line).ok();
+    }
+    let [zed, zoe] = ["zed", "zoe"].map(|stack| cluster.container(&format!("{stack}_api"), "m1"));
+    for (from, full_name) in [(&zed, "zed_api"), (&zoe, "zoe_api")] {
+        let expected = from.resolve(full_name).unwrap();
+        wait_resolved(from, "api", &expected);
+        wait_resolved(from, "api.shared", &expected);
+    }
+    cluster.create_idle("client", "--network shared");
+    cluster.wait_running("m1", "client", 1);
+    let both = cluster.container("client", "m1").resolve("api").unwrap();
+    assert_eq!(both.len(), 2, "who belongs to neither finds both");
+}
+
+#[test]
+fn running_containers_follow_host_nameserver_changes() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.create_idle("old", "");
+    cluster.create_idle("plain", "--network host");
+    for service in ["old", "plain"] {
+        cluster.wait_running("m1", service, 1);
+    }
+    let address: Ipv4Addr = cluster.address("m1").parse().unwrap();
+    let socket = cluster.lab().in_network("m1", || UdpSocket::bind((address, 53)));
+    let socket = socket.unwrap().unwrap();
+    std::thread::spawn(move || {
+        let mut query = [0; 512];
+        while let Ok((length, client)) = socket.recv_from(&mut query) {
+            // The name exists, but has no address.
+            query[2] |= 0x80;
+            let _ = socket.send_to(&query[..length], client);
+        }
+    });
+    let old = cluster.container("old", "m1");
+    let lookup = |from: &Container| {
+        from.in_network(|| swarm_dns::resolve(SERVER, "db.corp.example", Duration::from_secs(1)))
+    };
+    assert!(lookup(&old).is_err(), "nobody is there to be asked");
+    let text = format!("nameserver {address}\\nsearch corp.example\\n");
+    cluster.on_host("m1", &format!("printf '{text}' > /etc/resolv.conf")).ok();
+    cluster.create_idle("new", "");
+    cluster.wait_running("m1", "new", 1);
+    let new = cluster.container("new", "m1");
+    assert!(new.run("cat /etc/resolv.conf").ok().contains("search corp.example"));
+    for container in [&new, &old] {
+        let resolved =
+            eventually("the new server is asked", || lookup(container).map_err(|e| e.to_string()));
+        assert!(resolved.is_empty());
+    }
+    let plain = cluster.container("plain", "m1");
+    eventually("a container in the host's network has its file", || {
+        let conf = plain.run("cat /etc/resolv.conf").ok();
+        if conf.contains("corp.example") { Ok(()) } else { Err(conf) }
+    });
+}
+
+#[test]
+fn resolves_ports_hostnames_and_container_ids() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    let publish = "--publish published=8086,target=80,name=http";
+    cluster
+        .create_idle("web", &format!("--network net --hostname 'web{{{{.Task.Slot}}}}' {publish}"));
+    cluster.create_idle("other", "--publish 8087:80");
+    cluster.create_idle("client", "--network net");
+    for service in ["web", "other", "client"] {
+        cluster.wait_running("m1", service, 1);
+    }
+    let client = cluster.container("client", "m1");
+    let web = cluster.container("web", "m1").addresses();
+    let task = eventually("by its hostname", || client.resolve("web1"));
+    assert!(web.contains(task.first().unwrap()), "{task:?} of {web:?}");
+    let hostname = client.run("hostname").ok();
+    assert_eq!(client.resolve(&hostname), Ok(BTreeSet::from([client.address()])));
+    for port in ["_http", "_80"] {
+        let output = client.run(&format!("nslookup -type=srv {port}._tcp.web")).ok();
+        assert!(output.contains("0 0 80 web.net"), "{output}");
+    }
+    // Both services publish ports, and have no network in common.
+    assert!(cluster.container("web", "m1").resolve("other").is_err());
+}
+
+#[test]
+fn container_uses_dns_settings_from_service_spec() {
+    let cluster = Cluster::with_busybox(1, 0);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    let dns = "--dns 192.0.2.53 --dns-search net --dns-option timeout:1 --dns-option ndots:1";
+    cluster.create_idle("client", &format!("--network net {dns}"));
+    cluster.wait_running("m1", "client", 1);
+    let client = cluster.container("client", "m1");
+    let conf = client.run("cat /etc/resolv.conf").ok();
+    assert_eq!(conf, "nameserver 127.0.0.11\nsearch net\noptions timeout:1 ndots:1");
+    assert_eq!(client.resolve("client"), client.resolve("client.net"));
+}
+
+#[test]
+fn restarted_node_resolves_names_without_managers() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("web", "--network net --constraint node.hostname==w1");
+    cluster.wait_running("m1", "web", 1);
+    let web = cluster.container("web", "w1");
+    let task_address = BTreeSet::from([web.address()]);
+    wait_resolved(&web, "tasks.web", &task_address);
+    cluster.lab().kill("m1").unwrap();
+    cluster.lab().kill("w1").unwrap();
+    cluster.lab().start("w1").unwrap();
+    wait_resolved(&web, "tasks.web", &task_address);
+}

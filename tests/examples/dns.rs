@@ -1,0 +1,134 @@
+//! Measures how soon a change of services is seen in the answers of every node's resolver: three
+//! managers in a lab, a container on each that asks all the time. The clock starts before the
+//! command that makes the change, so the commit itself is in the figures. Prints a line per figure
+//! for `cargo xtask bench names`: its name, unit and values, with tabs between. Needs root, and the
+//! programs in `SWARM_BIN_DIR`.
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a measurement ends where it fails")]
+
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::time::{Duration, Instant};
+
+use support::{Cluster, eventually};
+
+const NODES: u8 = 3;
+/// Enough for a 99th percentile over all nodes.
+const NEW_NAMES: usize = 100;
+/// What fits an answer of 512 bytes.
+const TASKS: usize = 20;
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+const RESOLVER: &str = "127.0.0.11:53";
+
+fn main() {
+    let cluster = Cluster::with_busybox(NODES, 0);
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_idle("client", "--network net --mode global");
+    cluster.create_idle("web", &format!("--network net --replicas {TASKS}"));
+    cluster.wait_running("m1", "client", NODES.into());
+    cluster.wait_running("m1", "web", TASKS);
+    let nodes: Vec<Resolver> =
+        (1..=NODES).map(|n| Resolver::connect(&cluster, &format!("m{n}"))).collect();
+    let mut add_latencies = Vec::new();
+    for number in 0..NEW_NAMES {
+        let name = format!("new{number}");
+        let create =
+            format!("swarmctl service create -d --name {name} --network net --replicas 0 busybox");
+        add_latencies.extend(measure_propagation(&cluster, &create, &nodes, &name, 1));
+    }
+    eventually("every task is named", || {
+        match nodes.iter().all(|n| n.count("tasks.web") == Some(TASKS)) {
+            true => Ok(()),
+            false => Err(String::new()),
+        }
+    });
+    let mut remove_latencies = Vec::new();
+    for replicas in (1..TASKS).rev() {
+        let scale = format!("swarmctl service scale -d web={replicas}");
+        remove_latencies.extend(measure_propagation(
+            &cluster,
+            &scale,
+            &nodes,
+            "tasks.web",
+            replicas,
+        ));
+    }
+    print("a new service is named on a node", add_latencies);
+    print("a task that is to stop is named no more on a node", remove_latencies);
+}
+
+/// Milliseconds from the start of `command` until each node's resolver has `wanted` addresses for `name`.
+fn measure_propagation(
+    cluster: &Cluster,
+    command: &str,
+    nodes: &[Resolver],
+    name: &str,
+    expected: usize,
+) -> Vec<f64> {
+    let start = Instant::now();
+    let watch = |node: &Resolver| {
+        while node.count(name) != Some(expected) {
+            assert!(
+                start.elapsed() < PROPAGATION_TIMEOUT,
+                "{name} has not {expected} addresses: {command}"
+            );
+        }
+        start.elapsed().as_secs_f64() * 1000.0
+    };
+    std::thread::scope(|scope| {
+        let watchers: Vec<_> = nodes.iter().map(|node| scope.spawn(|| watch(node))).collect();
+        cluster.shell("m1", command).ok();
+        watchers.into_iter().map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+fn print(label: &str, mut times: Vec<f64>) {
+    times.sort_by(f64::total_cmp);
+    for (percentile, name) in [(50, "p50"), (99, "p99"), (100, "most")] {
+        let time = times[(times.len() * percentile / 100).min(times.len() - 1)];
+        println!("{label}, {name}\tms\t{time:.1}");
+    }
+}
+
+/// The resolver of a container, asked from within its network.
+struct Resolver(UdpSocket);
+
+impl Resolver {
+    fn connect(cluster: &Cluster, node: &str) -> Self {
+        let container = cluster.container("client", node);
+        let socket = container.in_network(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+        socket.connect(RESOLVER).unwrap();
+        // Also the pause between two questions where the answer is slow to come.
+        socket.set_read_timeout(Some(Duration::from_millis(2))).unwrap();
+        Self(socket)
+    }
+
+    /// How many addresses `name` has; `None` while there is no answer.
+    fn count(&self, name: &str) -> Option<usize> {
+        std::thread::park_timeout(Duration::from_millis(1));
+        // An id, recursion wanted, one question.
+        let mut query = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+        for label in name.split('.') {
+            query.push(u8::try_from(label.len()).unwrap());
+            query.extend_from_slice(label.as_bytes());
+        }
+        // The root; type A, class IN.
+        query.extend([0, 0, 1, 0, 1]);
+        self.0.send(&query).unwrap();
+        let mut response = [0; 512];
+        loop {
+            match self.0.recv(&mut response) {
+                // One to an earlier question may come late.
+                Ok(size) if response[..size][12..].starts_with(&query[12..]) => {
+                    return Some(usize::from(u16::from_be_bytes([response[6], response[7]])));
+                }
+                Ok(_) => {}
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
+                {
+                    return None;
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! At most one leader in a term.
+
+use std::collections::BTreeMap;
+
+use swarm_raft_store::simulation::RpcSummary;
+
+use super::{Invariant, Observation};
+
+#[derive(Default)]
+pub struct ElectionSafety {
+    leaders: BTreeMap<u64, u64>,
+}
+
+impl ElectionSafety {
+    fn claim(&mut self, term: u64, raft_id: u64) -> Result<(), String> {
+        match *self.leaders.entry(term).or_insert(raft_id) {
+            first if first == raft_id => Ok(()),
+            first => Err(format!("election safety: {first} and {raft_id} both lead term {term}")),
+        }
+    }
+}
+
+impl Invariant for ElectionSafety {
+    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        if obs.status.is_leader {
+            self.claim(obs.status.core_term, obs.status.raft_id)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn observe_rpc(&mut self, rpc: &RpcSummary) -> Result<(), String> {
+        rpc.leader.map_or(Ok(()), |leader| self.claim(rpc.term, leader))
+    }
+}

@@ -1,0 +1,48 @@
+//! What was committed in a term is in the log of every leader of a later one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Invariant, Observation};
+
+#[derive(Default)]
+pub struct LeaderCompleteness {
+    /// Index to the entry's term and the earliest term in which it was known to be committed.
+    committed: BTreeMap<u64, (u64, u64)>,
+    /// Terms whose leader was looked at.
+    checked: BTreeSet<u64>,
+}
+
+impl Invariant for LeaderCompleteness {
+    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        let term = obs.status.core_term;
+        if obs.status.is_leader && self.checked.insert(term) {
+            self.check(obs, term)?;
+        }
+        let Some((_, commit_index)) = obs.status.committed else { return Ok(()) };
+        let previous_commit = obs.before.status.committed.map_or(0, |(_, index)| index);
+        for entry in
+            obs.log().iter().filter(|e| e.index <= commit_index && e.index >= previous_commit)
+        {
+            let (_, since) = self.committed.entry(entry.index).or_insert((entry.term, term));
+            *since = term.min(*since);
+        }
+        Ok(())
+    }
+}
+
+impl LeaderCompleteness {
+    fn check(&self, obs: &Observation<'_>, term: u64) -> Result<(), String> {
+        let purged = obs.status.purged.map_or(0, |(_, index)| index);
+        for (index, (entry_term, since)) in &self.committed {
+            let is_required = *since < term && *index > purged;
+            if is_required && obs.entry(*index).is_none_or(|entry| entry.term != *entry_term) {
+                return Err(format!(
+                    "leader completeness: n{} leads term {term} without the entry {index} of term \
+                     {entry_term}, committed in term {since}",
+                    obs.host + 1
+                ));
+            }
+        }
+        Ok(())
+    }
+}

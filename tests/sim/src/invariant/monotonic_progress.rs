@@ -1,0 +1,34 @@
+//! While a replica lives, what it knows to be committed and what it has applied only grows, and it
+//! applies nothing that is not committed.
+
+use super::{Invariant, Observation};
+
+#[derive(Default)]
+pub struct MonotonicProgress;
+
+impl Invariant for MonotonicProgress {
+    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        let (before, now) = (&obs.before.status, obs.status);
+        let name = obs.host + 1;
+        if now.committed < before.committed {
+            return Err(format!(
+                "monotonic commit: n{name} went back from {:?} to {:?}",
+                before.committed, now.committed
+            ));
+        }
+        if now.applied < before.applied {
+            return Err(format!(
+                "monotonic apply: n{name} went back from {:?} to {:?}",
+                before.applied, now.applied
+            ));
+        }
+        if obs.view.version() < obs.before.version {
+            return Err(format!(
+                "monotonic apply: the tables of n{name} went back from version {} to {}",
+                obs.before.version,
+                obs.view.version()
+            ));
+        }
+        Ok(())
+    }
+}

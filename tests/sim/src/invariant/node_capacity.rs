@@ -1,0 +1,52 @@
+//! No node has more than it can carry: reservations, and tasks of one service where they are limited.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Node, Task, TaskState};
+use swarm_raft_store::View;
+
+use super::store::StoreInvariant;
+
+#[derive(Default)]
+pub struct NodeCapacity;
+
+impl StoreInvariant for NodeCapacity {
+    fn check(&mut self, view: &View) -> Result<(), String> {
+        for node in view.all::<Node>() {
+            let is_active =
+                |t: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&t.state());
+            let active: Vec<&Task> = view.tasks_of_node(&node.id).filter(is_active).collect();
+            let tasks: Vec<&Task> =
+                active.iter().copied().filter(|task| !awaits_predecessor(task, &active)).collect();
+            let total = node.description.as_ref().and_then(|d| d.resources.as_ref());
+            let reserved: i64 = tasks.iter().map(|task| memory(task)).sum();
+            if reserved > total.map_or(0, |r| r.memory_bytes) {
+                return Err(format!("node capacity: {} has reserved {reserved} bytes", node.id));
+            }
+            let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+            for task in tasks.iter().filter(|t| t.desired_state() <= TaskState::Complete) {
+                let count = counts.entry(&task.service_id).or_default();
+                *count += 1;
+                let placement = task.spec.as_ref().and_then(|s| s.placement.as_ref());
+                let max_replicas = placement.map_or(0, |p| p.max_replicas);
+                if max_replicas > 0 && *count > max_replicas {
+                    let (node, service) = (&node.id, &task.service_id);
+                    return Err(format!("node capacity: {node} has {count} tasks of {service}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// It does not run before the task that has its slot on this node has stopped.
+fn awaits_predecessor(task: &Task, node_tasks: &[&Task]) -> bool {
+    let slot = |task: &Task| (task.service_id.clone(), task.slot);
+    let mut siblings = node_tasks.iter().filter(|other| other.id != task.id);
+    task.desired_state() == TaskState::Ready && siblings.any(|other| slot(other) == slot(task))
+}
+
+fn memory(task: &Task) -> i64 {
+    let resources = task.spec.as_ref().and_then(|s| s.resources.as_ref());
+    resources.and_then(|r| r.reservations.as_ref()).map_or(0, |r| r.memory_bytes)
+}

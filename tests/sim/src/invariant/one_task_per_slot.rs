@@ -1,0 +1,58 @@
+//! A slot has one task that is to run, and a second one only while it relieves the first: where the service starts first, or
+//! the first is on its way off its node.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Node, NodeAvailability, Service, Task, TaskState, UpdateOrder};
+use swarm_raft_store::View;
+
+use super::store::StoreInvariant;
+
+/// A drain that is taken back leaves two tasks where one is to be, until the next pass: so many commits later they are wrong.
+const GRACE_COMMITS: u64 = 20;
+
+type Slot = (String, u64, String);
+
+#[derive(Default)]
+pub struct OneTaskPerSlot {
+    /// Slots with too many tasks, and since which version.
+    overfull: BTreeMap<Slot, u64>,
+}
+
+impl StoreInvariant for OneTaskPerSlot {
+    fn check(&mut self, view: &View) -> Result<(), String> {
+        let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
+        for task in view.tasks_desired(TaskState::Running).filter(|t| !t.is_terminal()) {
+            let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
+            slots.entry((task.service_id.clone(), task.slot, node)).or_default().push(task);
+        }
+        // Nearly all have one: nothing is looked up for them.
+        slots.retain(|_, tasks| tasks.len() > 1);
+        slots.retain(|(service_id, ..), tasks| {
+            let leaves = tasks.iter().any(|task| is_leaving(view, task));
+            let second = leaves || view.get::<Service>(service_id).is_none_or(starts_first);
+            tasks.len() > 1 + usize::from(second)
+        });
+        self.overfull.retain(|slot, _| slots.contains_key(slot));
+        for (slot, tasks) in slots {
+            let since = *self.overfull.entry(slot.clone()).or_insert(view.version());
+            if view.version() - since > GRACE_COMMITS {
+                let ids: Vec<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
+                return Err(format!("one task per slot: {slot:?} has {ids:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn starts_first(service: &Service) -> bool {
+    let specs = [&service.spec, &service.previous_spec].into_iter().flatten();
+    let mut configs = specs.flat_map(|spec| [&spec.update, &spec.rollback]).flatten();
+    configs.any(|config| config.order() == UpdateOrder::StartFirst)
+}
+
+fn is_leaving(view: &View, task: &Task) -> bool {
+    let node = view.get::<Node>(&task.node_id);
+    let availability = node.and_then(|node| node.spec.as_ref()).map(|spec| spec.availability());
+    !task.eviction_reason.is_empty() || availability == Some(NodeAvailability::Drain)
+}

@@ -1,0 +1,48 @@
+//! A task goes only to a node that takes it: one that is ready and active, and meets its constraints.
+
+use std::collections::BTreeSet;
+
+use swarm_api::constraint::Constraint;
+use swarm_api::object::Stored;
+use swarm_api::{Node, NodeAvailability, Task, TaskState};
+use swarm_raft_store::View;
+
+use super::store::StoreInvariant;
+
+#[derive(Default)]
+pub struct PlacementFilters {
+    /// Tasks that have been judged: what becomes of their nodes later is another matter.
+    placed: BTreeSet<String>,
+}
+
+impl StoreInvariant for PlacementFilters {
+    fn check(&mut self, view: &View) -> Result<(), String> {
+        self.placed.retain(|id| view.get::<Task>(id).is_some());
+        for task in view.all::<Task>().filter(|t| t.state() >= TaskState::Assigned) {
+            if task.node_id.is_empty() || !self.placed.insert(task.id.clone()) {
+                continue;
+            }
+            let Some(node) = view.get::<Node>(&task.node_id) else { continue };
+            let placement = task.spec.as_ref().and_then(|s| s.placement.as_ref());
+            let constraints = placement.map_or(&[][..], |p| &p.constraints);
+            let unmet = |text: &&String| Constraint::parse(text).is_ok_and(|c| !c.matches(node));
+            if let Some(text) = constraints.iter().find(unmet) {
+                return Err(format!(
+                    "placement filters: {} is on {} despite {text}",
+                    task.id, node.id
+                ));
+            }
+            // A node that has changed since was another one when the task came.
+            let before = node.version() < task.version() && task.state() == TaskState::Assigned;
+            let is_active =
+                node.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Active);
+            if before && !(is_active && node.is_ready()) {
+                return Err(format!(
+                    "placement filters: {} came to {}, which is shut",
+                    task.id, node.id
+                ));
+            }
+        }
+        Ok(())
+    }
+}

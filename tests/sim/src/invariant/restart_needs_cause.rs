@@ -1,0 +1,55 @@
+//! A task that runs is left alone, unless somebody asked for a change, its node has changed, or another one relieves it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::{Node, NodeAvailability, Service, Task, TaskState};
+use swarm_raft_store::View;
+
+use super::store::StoreInvariant;
+
+#[derive(Default)]
+pub struct RestartNeedsCause {
+    /// Tasks that ran and were to run.
+    steady: BTreeSet<String>,
+    version: u64,
+}
+
+impl StoreInvariant for RestartNeedsCause {
+    fn check(&mut self, view: &View) -> Result<(), String> {
+        let runs = |task: &Task| task.state() == TaskState::Running;
+        for task in self.steady.iter().filter_map(|id| view.get::<Task>(id)).filter(|t| runs(t)) {
+            if task.desired_state() >= TaskState::Shutdown && !self.has_cause(view, task) {
+                return Err(format!("restart needs cause: {} ran and is to stop", task.id));
+            }
+        }
+        let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
+        for task in view.tasks_desired(TaskState::Running).filter(|t| !t.is_terminal()) {
+            let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+            slots.entry((&task.service_id, task.slot, node)).or_default().push(task);
+        }
+        // Where there are two, one is to go.
+        let alone = slots.into_values().filter(|tasks| tasks.len() == 1).flatten();
+        self.steady = alone.filter(|t| runs(t)).map(|t| t.id.clone()).collect();
+        self.version = view.version();
+        Ok(())
+    }
+}
+
+impl RestartNeedsCause {
+    fn has_cause(&self, view: &View, task: &Task) -> bool {
+        // Scaled down, or removed with its service.
+        let Some(service) = view.get::<Service>(&task.service_id) else { return true };
+        let changed = |version: u64| version > self.version;
+        let availability = |node: &Node| node.spec.as_ref().map(|s| s.availability());
+        let moved = view.get::<Node>(&task.node_id).is_none_or(|node| {
+            let is_available = availability(node) != Some(NodeAvailability::Drain);
+            changed(node.version()) || !node.is_ready() || !is_available
+        });
+        task.desired_state() == TaskState::Remove
+            || !task.eviction_reason.is_empty()
+            || moved
+            || service.spec_version != task.spec_version
+            || changed(service.version())
+    }
+}

@@ -1,0 +1,42 @@
+//! A task's state only grows, and so does the state that it is to be in; where it runs is decided
+//! once.
+
+use std::collections::BTreeMap;
+
+use swarm_api::Task;
+
+use super::{Invariant, Observation};
+
+/// State, desired state, node.
+type TaskSnapshot = (i32, i32, String);
+
+#[derive(Default)]
+pub struct TaskStates {
+    /// Host and life, and each task as it was there.
+    tasks: BTreeMap<usize, (u32, BTreeMap<String, TaskSnapshot>)>,
+}
+
+impl Invariant for TaskStates {
+    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        if obs.digest.is_none() {
+            return Ok(());
+        }
+        let (generation, tasks) = self.tasks.entry(obs.host).or_default();
+        if *generation != obs.before.generation {
+            (*generation, *tasks) = (obs.before.generation, BTreeMap::new());
+        }
+        for task in obs.view.all::<Task>() {
+            let now = (task.state() as i32, task.desired_state, task.node_id.clone());
+            let before = tasks.insert(task.id.clone(), now.clone()).unwrap_or_default();
+            let moved = !before.2.is_empty() && before.2 != now.2;
+            if now.0 < before.0 || now.1 < before.1 || moved {
+                return Err(format!(
+                    "task states: {} went from {before:?} to {now:?} on n{}",
+                    task.id,
+                    obs.host + 1
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,145 @@
+//! The laws on tasks and where they are.
+
+use swarm_api::{
+    NetworkAttachment, Node, NodeAvailability, NodeDescription, NodeSpec, NodeState, NodeStatus,
+    Placement, ResourceRequirements, Resources, Service, TaskSpec,
+};
+
+use super::*;
+use crate::invariant::store::{LatestVersion, StoreInvariant};
+use crate::invariant::{
+    node_capacity, one_task_per_slot, placement_filters, restart_needs_cause, unique_addresses,
+};
+
+fn node(availability: NodeAvailability) -> Node {
+    let resources = Some(Resources { memory_bytes: 100, ..Resources::default() });
+    Node {
+        id: "n".into(),
+        spec: Some(NodeSpec { availability: availability.into(), ..NodeSpec::default() }),
+        description: Some(NodeDescription { resources, ..NodeDescription::default() }),
+        status: Some(NodeStatus { state: NodeState::NodeReady.into(), ..NodeStatus::default() }),
+        ..Node::default()
+    }
+}
+
+/// The first task of service `s`, on node `n`.
+fn task(id: &str, state: TaskState) -> Task {
+    let mut task = Task {
+        id: id.into(),
+        service_id: "s".into(),
+        slot: 1,
+        node_id: "n".into(),
+        spec: Some(TaskSpec::default().into()),
+        status: Some(TaskStatus { state: state.into(), ..TaskStatus::default() }),
+        ..Task::default()
+    };
+    task.set_desired_state(TaskState::Running);
+    task
+}
+
+/// Makes what is not there, and replaces what is.
+fn put(tasks: Vec<Task>) -> Write {
+    Box::new(move |tx| {
+        for task in &tasks {
+            match tx.view().get::<Task>(&task.id).cloned() {
+                Some(before) => tx.update(Task { meta: before.meta, ..task.clone() })?,
+                None => tx.create(task.clone())?,
+            }
+        }
+        Ok(())
+    })
+}
+
+/// With service `s` and node `n` before all else.
+fn views_after(availability: NodeAvailability, writes: Vec<Write>) -> Vec<View> {
+    let start: Write = Box::new(move |tx| {
+        tx.create(Service { id: "s".into(), ..Service::default() })?;
+        tx.create(node(availability))
+    });
+    views(std::iter::once(start).chain(writes).collect())
+}
+
+fn check_all<T: StoreInvariant + Default>(views: &[View]) -> Result<(), String> {
+    let mut invariant = LatestVersion::<T>::default();
+    views
+        .iter()
+        .try_for_each(|view| Fixture::on_host(0).with_store(view.clone(), 1).check(&mut invariant))
+}
+
+fn assert_violation<T: StoreInvariant + Default>(views: &[View], name: &str) {
+    let (last, before) = views.split_last().unwrap();
+    check_all::<T>(before).unwrap();
+    let message = check_all::<T>(&[before, std::slice::from_ref(last)].concat()).unwrap_err();
+    assert!(message.starts_with(name), "{message}");
+}
+
+#[test]
+fn detects_second_task_in_slot_unless_replacing() {
+    let writes = || {
+        // The next pass takes one away; it does not take it so many commits.
+        let filler = (0..21).map(|n| put(vec![task(&format!("x{n}"), TaskState::Failed)]));
+        let two = ["a", "b"].map(|id| put(vec![task(id, TaskState::Running)]));
+        two.into_iter().chain(filler).collect::<Vec<_>>()
+    };
+    let snapshots = views_after(NodeAvailability::Active, writes());
+    assert_violation::<one_task_per_slot::OneTaskPerSlot>(&snapshots, "one task per slot");
+    let snapshots = views_after(NodeAvailability::Drain, writes());
+    check_all::<one_task_per_slot::OneTaskPerSlot>(&snapshots).unwrap();
+}
+
+#[test]
+fn detects_overcommitted_node() {
+    let reserving = |id: &str, memory_bytes| {
+        let reservations = Some(Resources { memory_bytes, ..Resources::default() });
+        let resources = Some(ResourceRequirements { reservations, ..Default::default() });
+        let spec = TaskSpec { resources, ..TaskSpec::default() };
+        Task { spec: Some(spec.into()), ..task(id, TaskState::Running) }
+    };
+    let writes = vec![put(vec![reserving("a", 60)]), put(vec![reserving("b", 60)])];
+    let snapshots = views_after(NodeAvailability::Active, writes);
+    assert_violation::<node_capacity::NodeCapacity>(&snapshots, "node capacity");
+}
+
+#[test]
+fn detects_task_on_ineligible_node() {
+    let placed = || put(vec![task("a", TaskState::Assigned)]);
+    check_all::<placement_filters::PlacementFilters>(&views_after(
+        NodeAvailability::Active,
+        vec![placed()],
+    ))
+    .unwrap();
+    let snapshots = views_after(NodeAvailability::Pause, vec![placed()]);
+    assert_violation::<placement_filters::PlacementFilters>(&snapshots, "placement filters");
+    let constraints = vec!["node.labels.disk==ssd".to_owned()];
+    let placement = Some(Placement { constraints, ..Placement::default() });
+    let spec = Some(TaskSpec { placement, ..TaskSpec::default() }.into());
+    let constrained = put(vec![Task { spec, ..task("a", TaskState::Assigned) }]);
+    let snapshots = views_after(NodeAvailability::Active, vec![constrained]);
+    assert_violation::<placement_filters::PlacementFilters>(&snapshots, "placement filters");
+}
+
+#[test]
+fn detects_duplicate_address() {
+    let attached = |id: &str| {
+        let (network_id, address) = ("net".into(), "10.0.0.2".into());
+        let attachment = NetworkAttachment { network_id, address, ..Default::default() };
+        Task { networks: vec![attachment], ..task(id, TaskState::Running) }
+    };
+    let snapshots = views_after(
+        NodeAvailability::Active,
+        vec![put(vec![attached("a")]), put(vec![attached("b")])],
+    );
+    assert_violation::<unique_addresses::UniqueAddresses>(&snapshots, "unique addresses");
+}
+
+#[test]
+fn detects_shutdown_without_cause() {
+    let mut stopped = task("a", TaskState::Running);
+    stopped.set_desired_state(TaskState::Shutdown);
+    let moved = Task { eviction_reason: "rebalanced".into(), ..stopped.clone() };
+    let running = || put(vec![task("a", TaskState::Running)]);
+    let snapshots = views_after(NodeAvailability::Active, vec![running(), put(vec![stopped])]);
+    assert_violation::<restart_needs_cause::RestartNeedsCause>(&snapshots, "restart needs cause");
+    let snapshots = views_after(NodeAvailability::Active, vec![running(), put(vec![moved])]);
+    check_all::<restart_needs_cause::RestartNeedsCause>(&snapshots).unwrap();
+}

@@ -1,0 +1,62 @@
+//! Nobody has another one's address: in a network, as a port of a node, or as a port of the routing mesh.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::{Node, PublishMode, Service, Task, TaskState};
+use swarm_raft_store::View;
+
+use super::store::StoreInvariant;
+
+#[derive(Default)]
+pub struct UniqueAddresses;
+
+impl StoreInvariant for UniqueAddresses {
+    fn check(&mut self, view: &View) -> Result<(), String> {
+        let mut owners: BTreeMap<String, &str> = BTreeMap::new();
+        let mut claim = |resource: String, owner| match owners.insert(resource.clone(), owner) {
+            Some(other) => Err(format!("unique addresses: {other} and {owner} have {resource}")),
+            None => Ok(()),
+        };
+        for service in view.all::<Service>() {
+            let Some(endpoint) = &service.endpoint else { continue };
+            for vip in &endpoint.virtual_ips {
+                claim(format!("{} in {}", vip.address, vip.network_id), &service.id)?;
+            }
+            for port in endpoint.ports.iter().filter(|p| p.mode() == PublishMode::Ingress) {
+                claim(format!("port {}/{}", port.published, port.protocol), &service.id)?;
+            }
+        }
+        for node in view.all::<Node>() {
+            for attachment in node.attachments.iter().filter(|a| !a.address.is_empty()) {
+                claim(format!("{} in {}", attachment.address, attachment.network_id), &node.id)?;
+            }
+        }
+        let is_active = |t: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&t.state());
+        // A removed service has its virtual addresses until its last task has stopped.
+        let is_orphan = |t: &&Task| view.get::<Service>(&t.service_id).is_none();
+        let mut retained_vips = BTreeSet::new();
+        for task in view.all::<Task>().filter(is_active).filter(is_orphan) {
+            let vips = task.endpoint.iter().flat_map(|e| &e.virtual_ips);
+            retained_vips.extend(vips.map(|vip| (&vip.network_id, &vip.address, &task.service_id)));
+        }
+        for (network, address, service) in retained_vips {
+            claim(format!("{address} in {network}"), service)?;
+        }
+        for task in view.all::<Task>().filter(is_active) {
+            for attachment in task.networks.iter().filter(|a| !a.address.is_empty()) {
+                claim(format!("{} in {}", attachment.address, attachment.network_id), &task.id)?;
+            }
+            // Ports of the host are bound when a task starts. One that was prepared and not told to start has none, even if
+            // it has been told to stop since: the task before it in its slot may have them.
+            if task.state() < TaskState::Starting && task.desired_state() != TaskState::Running {
+                continue;
+            }
+            let ports = task.endpoint.iter().flat_map(|e| &e.ports);
+            for port in ports.filter(|p| p.mode() == PublishMode::Host && p.published != 0) {
+                let (node, number) = (&task.node_id, port.published);
+                claim(format!("port {number}/{} of {node}", port.protocol), &task.id)?;
+            }
+        }
+        Ok(())
+    }
+}

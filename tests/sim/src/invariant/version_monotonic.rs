@@ -1,0 +1,54 @@
+//! An object's version only grows, and is never ahead of the tables that it is in.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::{Config, Secret, Service, Task};
+
+use super::{Invariant, Observation};
+
+#[derive(Default)]
+pub struct VersionMonotonic {
+    /// Host and life, and each object's version there.
+    versions: BTreeMap<usize, (u32, BTreeMap<String, u64>)>,
+}
+
+impl Invariant for VersionMonotonic {
+    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        if obs.digest.is_none() {
+            return Ok(());
+        }
+        let (generation, versions) = self.versions.entry(obs.host).or_default();
+        if *generation != obs.before.generation {
+            (*generation, *versions) = (obs.before.generation, BTreeMap::new());
+        }
+        check::<Secret>(obs, versions)?;
+        check::<Config>(obs, versions)?;
+        check::<Service>(obs, versions)?;
+        check::<Task>(obs, versions)
+    }
+}
+
+fn check<T: Stored>(
+    obs: &Observation<'_>,
+    versions: &mut BTreeMap<String, u64>,
+) -> Result<(), String> {
+    for object in obs.view.all::<T>() {
+        let (id, version) = (object.id(), object.version());
+        let before = versions.insert(id.to_owned(), version).unwrap_or(0);
+        let name = obs.host + 1;
+        if version < before {
+            return Err(format!(
+                "version monotonic: {id} went back from version {before} to {version} on n{name}"
+            ));
+        }
+        if version > obs.view.version() {
+            return Err(format!(
+                "version monotonic: {id} has version {version} in the tables of version {} on \
+                 n{name}",
+                obs.view.version()
+            ));
+        }
+    }
+    Ok(())
+}

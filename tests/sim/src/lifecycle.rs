@@ -1,0 +1,212 @@
+//! Power for the hosts: managers start from what is on their disks, and end well or badly.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use swarm_ca::Root;
+use swarm_manager::ClusterSeed;
+use swarm_manager::simulation::{LeaderState, TermRunner};
+use swarm_raft_store::{Replica, ReplicaConfig};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::host::{Instance, addr, node_id};
+use crate::network::Link;
+use crate::world::World;
+
+/// Seals the simulated disks.
+const KEY: [u8; 32] = [7; 32];
+/// Id of the simulated cluster.
+pub const CLUSTER_ID: &str = "cluster";
+
+impl World {
+    /// Starts the manager of a host from what is on its disk.
+    pub async fn start(self: &Arc<Self>, host: usize) {
+        let (disk, processor, generation) = {
+            let mut hosts = self.hosts.lock();
+            let host = &mut hosts[host];
+            if host.powered != 0 {
+                return;
+            }
+            host.start_count += 1;
+            host.powered = host.start_count;
+            (host.disk.clone(), host.processor.clone(), host.start_count)
+        };
+        self.trace.record(format!("{} starts, life {generation}", node_id(host)));
+        let config =
+            ReplicaConfig::new("", node_id(host), addr(host), KEY).with_simulation(disk, processor);
+        let world = Arc::clone(self);
+        // Power that is on stays on, also if whoever switched it on does not wait until the manager is up.
+        let startup =
+            tokio::spawn(async move { world.open_replica(host, generation, config).await });
+        if let Err(error) = startup.await {
+            self.report_violation(format!("{} ended while it started: {error}", node_id(host)));
+        }
+    }
+
+    /// The life of a manager from what is on its disk.
+    async fn open_replica(
+        self: &Arc<Self>,
+        host: usize,
+        generation: u32,
+        mut config: ReplicaConfig,
+    ) {
+        config.election = self.settings.election;
+        config.snapshot_every = self.settings.snapshot_every;
+        config.retained_entries = self.settings.snapshot_every / 8;
+        config.commit_timeout = Duration::from_secs(4);
+        let link = Link { world: Arc::clone(self), host, generation };
+        match Replica::open(config, Arc::new(link)).await {
+            Ok(replica) => {
+                let (publish, leader_state) = watch::channel(LeaderState::Unknown);
+                let instance = Instance {
+                    generation,
+                    replica,
+                    terminated: CancellationToken::new(),
+                    leader_state,
+                };
+                if self.settings.managers {
+                    self.spawn_term_runner(host, &instance, publish);
+                }
+                self.watch_fatal_errors(host, &instance);
+                self.hosts.lock()[host].instance = Some(instance);
+                self.observe(host);
+            }
+            Err(error) => self.report_violation(format!(
+                "{} does not start from what is on its disk: {error}",
+                node_id(host)
+            )),
+        }
+    }
+
+    /// Runs all that a leader runs whenever this manager leads.
+    fn spawn_term_runner(
+        self: &Arc<Self>,
+        host: usize,
+        instance: &Instance,
+        leader_state: watch::Sender<LeaderState>,
+    ) {
+        let terms = TermRunner {
+            replica: instance.replica.clone(),
+            store: instance.replica.store(),
+            clock: self.clock(host),
+            local_id: node_id(host),
+            seed: (host == 0 && instance.generation == 1).then(cluster_seed).flatten(),
+            leader_state,
+            cancel: instance.terminated.clone(),
+        };
+        let (world, terminated) = (Arc::clone(self), instance.terminated.clone());
+        tokio::spawn(async move {
+            if let Err(reason) = terms.run().await
+                && !terminated.is_cancelled()
+            {
+                world.trace.record(format!("{} gives up: {reason}", node_id(host)));
+                // The world is there as long as anything runs in it.
+                let _ = world.failed_hosts.0.send(host);
+            }
+        });
+    }
+
+    /// A replica that gives up without having lost its power has a bug.
+    fn watch_fatal_errors(self: &Arc<Self>, host: usize, instance: &Instance) {
+        let (world, instance) = (Arc::clone(self), instance.clone());
+        tokio::spawn(async move {
+            let mut fatal = instance.replica.fatal();
+            let result =
+                instance.terminated.run_until_cancelled(fatal.wait_for(Option::is_some)).await;
+            // Both may be seen at once.
+            if let Some(Ok(reason)) = result
+                && !instance.terminated.is_cancelled()
+            {
+                let reason = reason.clone().unwrap_or_default();
+                world.report_violation(format!("{} cannot go on: {reason}", node_id(host)));
+            }
+        });
+    }
+
+    /// Cuts the power of a host.
+    pub fn crash(self: &Arc<Self>, host: usize) {
+        let Some(instance) = self.power_off(host) else { return };
+        self.trace.record(format!("{} loses its power", node_id(host)));
+        // What is left of it reaches nobody, and finds no disk.
+        tokio::spawn(async move { instance.replica.shutdown().await });
+    }
+
+    /// Stops the manager of a host in good order.
+    pub async fn stop(self: &Arc<Self>, host: usize) {
+        let Some(instance) = self.instance(host) else { return };
+        self.trace.record(format!("{} is stopped", node_id(host)));
+        instance.terminated.cancel();
+        instance.replica.shutdown().await;
+        self.power_off(host);
+    }
+
+    /// Leaves only so many bytes of a host's disk to its manager, or all of it again.
+    pub fn limit_disk_space(&self, host: usize, available: Option<usize>) {
+        let space = available
+            .map_or("room again".to_owned(), |available| format!("{available} bytes left"));
+        self.trace.record(format!("{} has {space} on its disk", node_id(host)));
+        self.hosts.lock()[host].disk.set_free_space(available);
+    }
+
+    /// Takes a host's disk away: the manager is dead and has forgotten everything.
+    pub fn wipe(self: &Arc<Self>, host: usize) {
+        self.crash(host);
+        self.trace.record(format!("{} loses its disk", node_id(host)));
+        let disk = self.with_rng(|rng| self.settings.disk(rng));
+        self.hosts.lock()[host].disk = disk;
+        self.invariants.lock().reset_host(host);
+    }
+
+    /// Keeps a host's processor busy: from now on whatever it does is late by this time.
+    pub fn set_cpu_delay(&self, host: usize, delay: Duration) {
+        self.hosts.lock()[host].processor.set_delay(delay);
+    }
+
+    fn power_off(&self, host: usize) -> Option<Instance> {
+        let mut hosts = self.hosts.lock();
+        let host = &mut hosts[host];
+        let instance = host.instance.take()?;
+        instance.terminated.cancel();
+        host.powered = 0;
+        host.disk = self.with_rng(|rng| {
+            let latency = self.settings.disk_latency.sampler(rng);
+            host.disk.cut_power(rng, latency)
+        });
+        Some(instance)
+    }
+}
+
+/// What a new cluster begins with. Its root is the one thing that no seed decides over; nothing
+/// depends on its bytes.
+fn cluster_seed() -> Option<ClusterSeed> {
+    Some(ClusterSeed {
+        root: Root::generate(CLUSTER_ID, SystemTime::UNIX_EPOCH + Duration::from_secs(1)).ok()?,
+        cluster_id: CLUSTER_ID.to_owned(),
+        node_id: node_id(0),
+        hostname: node_id(0),
+        availability: swarm_api::NodeAvailability::Active,
+        default_addr_pool: Vec::new(),
+        subnet_size: 0,
+        data_path_port: 0,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::Settings;
+
+    #[tokio::test(start_paused = true)]
+    async fn startup_completes_after_caller_is_cancelled() {
+        let world = World::new(1, Settings { hosts: 1, ..Settings::default() }, false);
+        let cancelled = tokio::time::timeout(Duration::ZERO, world.start(0));
+        assert!(cancelled.await.is_err());
+        let up = async {
+            while world.instance(0).is_none() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), up).await.unwrap();
+    }
+}

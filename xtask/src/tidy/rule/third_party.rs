@@ -1,0 +1,104 @@
+//! Dependencies that only some crates of the project may use, so that they can be replaced there.
+
+use super::manifest;
+use crate::tidy::violation::Violation;
+use crate::workspace::Package;
+
+/// Names or beginnings of names (`x*`), and who may use them.
+const RESTRICTED: &[(&str, &[&str])] = &[
+    ("openraft*", &["swarm-raft-store"]),
+    ("redb", &["swarm-raft-store"]),
+    ("sled", &["swarm-raft-store"]),
+    ("rtnetlink", &["swarm-overlay-net"]),
+    ("netlink-*", &["swarm-overlay-net"]),
+    ("boringtun", &["swarm-wireguard"]),
+    ("granit*", &["swarm-compose", "swarm-engine"]),
+    ("libcontainer", &["swarm-engine"]),
+    ("libcgroups", &["swarm-engine"]),
+    ("reqwest", &["swarm-engine", "swarm-builder"]),
+    ("hickory-*", &["swarm-dns", "swarm-fuzz"]),
+    ("rcgen", &["swarm-ca", "swarm-tests"]),
+    ("clap", &["swarm-ctl", "swarm-node"]),
+    ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
+    ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-web-ui"]),
+    ("bollard*", &["swarm-buildkit"]),
+    // The scheduler and the compose parser are pure: nothing in them can wait.
+    ("tokio*", ASYNC_PACKAGES),
+    ("futures", ASYNC_PACKAGES),
+];
+
+const ASYNC_PACKAGES: &[&str] = &[
+    "demo-web",
+    "swarm-agent",
+    "swarm-api",
+    "swarm-budget",
+    "swarm-builder",
+    "swarm-buildkit",
+    "swarm-ca",
+    "swarm-standalone",
+    "swarm-ctl",
+    "swarm-dns",
+    "swarm-client",
+    "swarm-docker-api",
+    "swarm-engine",
+    "swarm-fuzz",
+    "swarm-lab",
+    "swarm-manager",
+    "swarm-node",
+    "swarm-overlay-net",
+    "swarm-raft-store",
+    "swarm-sim",
+    "swarm-tests",
+    "swarm-web-ui",
+];
+
+pub fn check(packages: &[Package]) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for package in packages {
+        for dependency in &package.dependencies {
+            let Some(owners) = owners(&dependency.name) else { continue };
+            if !owners.contains(&package.name.as_str()) {
+                violations.push(Violation {
+                    path: manifest(package),
+                    line: 0,
+                    rule: "foreign",
+                    message: format!(
+                        "{} may not use {}: only {} knows it",
+                        package.name,
+                        dependency.name,
+                        owners.join(", ")
+                    ),
+                });
+            }
+        }
+    }
+    violations
+}
+
+fn owners(dependency: &str) -> Option<&'static [&'static str]> {
+    let is_match = |pattern: &str| match pattern.strip_suffix('*') {
+        Some(prefix) => dependency.starts_with(prefix),
+        None => dependency == pattern,
+    };
+    RESTRICTED.iter().find(|(pattern, _)| is_match(pattern)).map(|(_, owners)| *owners)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::package;
+    use super::*;
+
+    #[test]
+    fn reports_restricted_dependency() {
+        let packages = [
+            package("swarm-raft-store", &["openraft", "redb"]),
+            package("swarm-manager", &["openraft-memstore", "serde"]),
+        ];
+        let violations = check(&packages);
+        assert_eq!(violations.len(), 1);
+        assert_eq!(
+            violations[0].message,
+            "swarm-manager may not use openraft-memstore: only swarm-raft-store knows it"
+        );
+    }
+}
